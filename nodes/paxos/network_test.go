@@ -66,16 +66,17 @@ func newNetwork(t *testing.T, c events.Cluster) *network {
 	for _, node := range n.Nodes {
 		node.Cutoffs = cutoff.NewSimulated(time.Now, func() time.Duration { return 0 }, 1)
 	}
-	for name, node := range n.Nodes {
-		for other, peer := range n.Nodes {
-			node.Members().Link(other).Clock.Set(peer.Cutoffs.Now(), node.Cutoffs.Now())
-		}
+	for name := range n.Nodes {
 		n.restartProposer(name)
 	}
 	return n
 }
 
 func (n *network) restartProposer(name string) *paxos.Proposer {
+	node := n.Nodes[name]
+	for other, peer := range n.Nodes { // an offer needs a reading of its recipient's clock
+		node.Members().Link(other).Clock.Set(peer.Cutoffs.Now(), node.Cutoffs.Now())
+	}
 	n.proposers[name] = n.Proposer(name, func(to string) peers.Peer { return wire{n, to} })
 	return n.proposers[name]
 }
@@ -149,7 +150,7 @@ func (n *network) messages(op events.Op) []message {
 	return slices.DeleteFunc(slices.Clone(n.sent), func(m message) bool { return m.op != op })
 }
 
-// wait lets simulated time pass.
+// wait lets simulated time pass, which takes no real time.
 func (n *network) wait(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()

@@ -62,6 +62,7 @@ func TestProposer_RecognizesDuplicates(t *testing.T) {
 		"two resends overtake their original": {"inbox.1", messages{{resent(a)}, {resent(a)}, {a}}, "a"},
 		"another write behind a resend":       {"inbox.1", messages{{resent(a)}, {b}}, "ab"},
 		"a resend after its subject's reuse":  {"inbox.1", messages{{a}, {b}, {resent(a)}}, "ab"},
+		"equal writes in one message":         {"inbox.1", messages{{resent(a), resent(a), resent(b2)}}, "aab"},
 		"a resend of writes with some IDs":    {"inbox.1", messages{{a, b, b2}, {resent(a), resent(b), resent(b2)}}, "abb"},
 	} {
 		scenario(t, name, nodetest.Three(1, 1), func(t *testing.T, n *network) {
@@ -89,6 +90,19 @@ func TestProposer_Duplicate(t *testing.T) {
 		q := appending("a")
 		q.Map = n.Map.ID()
 		if a, b := n.submit("inbox.1", q), n.submit("inbox.1", q); a.Code != "" || b.Version != a.Version {
+			t.Errorf("got %+v, and %+v for the duplicate; want the same stored version", a, b)
+		}
+	})
+
+	scenario(t, "of two writes is recognized after a change to one copy", three, func(t *testing.T, n *network) {
+		reqs := []events.Request{withID("1", appending("a")), withID("2", appending("b"))}
+		for i := range reqs {
+			reqs[i].To = "linux"
+			reqs[i].Map = n.Map.ID()
+		}
+		a := n.submit("", reqs...)
+		n.adopt(nodetest.Three(2, 1))
+		if b := n.submit("", resent(reqs[0]), resent(reqs[1])); a.Code != "" || b.Version != a.Version {
 			t.Errorf("got %+v, and %+v for the duplicate; want the same stored version", a, b)
 		}
 	})

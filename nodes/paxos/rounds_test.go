@@ -63,6 +63,16 @@ func TestProposer_UnconfirmedWriteDoesNotReturn(t *testing.T) {
 		})
 	}
 
+	scenario(t, "after a delete that is combined with a read", three, func(t *testing.T, n *network) {
+		n.plant(value("a"), "android")
+		n.wait(time.Millisecond)
+		n.cutOff("android")
+		n.start("linux", events.OpGet, events.Request{}) // the next two wait for it together
+		n.start("linux", events.OpDelete, events.Request{})
+		n.do("linux", events.OpGet, events.Request{})
+		n.wantValue("linux", "")
+	})
+
 	scenario(t, "after it was refused as late", three, func(t *testing.T, n *network) {
 		n.enableOffers("linux")
 		n.route(func(m message) fate {
@@ -303,11 +313,12 @@ func TestProposer_WatchersSeeEveryChange(t *testing.T) {
 	}
 }
 
+func expiring(n *network, ttl time.Duration) events.Request {
+	return events.Request{Value: []byte("a"), Expires: n.Now().Add(ttl).UnixMilli()}
+}
+
 // An expiry is reported only once a quorum has a tombstone, so that no slower clock can revive the value.
 func TestProposer_ExpiryIsFinal(t *testing.T) {
-	expiring := func(n *network) events.Request {
-		return events.Request{Value: []byte("a"), Expires: n.Now().Add(time.Second).UnixMilli()}
-	}
 	wantTombstone := func(t *testing.T, n *network, a events.Answer) {
 		t.Helper()
 		accepts := n.messages(events.OpAccept)
@@ -321,40 +332,55 @@ func TestProposer_ExpiryIsFinal(t *testing.T) {
 		events.OpUpdate: {Update: events.UpdateSet, If: events.IfPresent},
 	} {
 		scenario(t, "found by "+string(op), three, func(t *testing.T, n *network) {
-			n.plant(expiring(n), "linux", "mac", "android")
+			n.plant(expiring(n, time.Second), "linux", "mac", "android")
 			n.wait(1100 * time.Millisecond)
 			wantTombstone(t, n, n.write("linux", op, q))
 		})
 	}
 
 	scenario(t, "found by another owner", three, func(t *testing.T, n *network) {
-		v := n.plant(expiring(n), "linux")
+		v := n.plant(expiring(n, time.Second), "linux")
 		n.plant(events.Request{Version: v, Deleted: true}, "mac")
 		n.cutOff("android")
 		wantTombstone(t, n, n.write("linux", events.OpGet, events.Request{}))
 	})
+}
 
-	scenario(t, "not judged by an unconfirmed clock", three, func(t *testing.T, n *network) {
-		n.plant(expiring(n), "linux", "mac", "android")
-		ahead := events.NewClock(func() time.Time { return n.Now().Add(time.Minute) })
+// A node that has heard from no other one since its start does not decide whether a value has expired.
+func TestProposer_UnconfirmedClock(t *testing.T) {
+	restartLinux := func(n *network, offset time.Duration) {
+		clock := events.NewClock(func() time.Time { return n.Now().Add(offset) })
 		linux, err := replica.New(replica.Options{
 			Map:      n.Map,
 			Name:     "linux",
 			Store:    n.Nodes["linux"].Store,
-			Clock:    ahead,
-			Calendar: events.NewCalendar(ahead.Now),
+			Clock:    clock,
+			Calendar: events.NewCalendar(clock.Now),
+			Cutoffs:  n.Nodes["linux"].Cutoffs,
 		})
 		if err != nil {
-			t.Fatal(err)
+			n.t.Fatal(err)
 		}
 		linux.StartExpiryClock()
 		n.Nodes["linux"] = linux
 		n.restartProposer("linux")
 		n.enableOffers("linux")
+	}
 
-		n.do("linux", events.OpUpdate, events.Request{Update: events.UpdateSet, If: events.IfAbsent, Left: 100})
+	scenario(t, "that is ahead deletes no value", three, func(t *testing.T, n *network) {
+		n.plant(expiring(n, time.Second), "linux", "mac", "android")
+		restartLinux(n, time.Minute)
 		n.do("linux", events.OpGet, events.Request{Left: 100})
 		n.wantValue("mac", "a")
+	})
+
+	scenario(t, "that is behind revives no value", three, func(t *testing.T, n *network) {
+		n.plant(expiring(n, 10*time.Second), "linux", "mac", "android")
+		n.wait(11 * time.Second)
+		n.exchangeInfos()
+		restartLinux(n, -5*time.Second)
+		n.do("linux", events.OpUpdate, events.Request{Update: events.UpdateTouch, TTL: 60_000, Left: 100})
+		n.wantValue("mac", "")
 	})
 }
 
