@@ -43,12 +43,7 @@ func TestProposer_MovingKeyKeepsItsWrites(t *testing.T) {
 		n.plant(value("a"), "mac", "android")
 		n.adopt(after)
 		n.enableOffers("linux")
-		n.route(func(m message) fate {
-			if m.to == "mac" || m.to == "android" {
-				return fate{delay: 10 * time.Millisecond}
-			}
-			return fate{}
-		})
+		n.slowDown("mac", "android")
 		n.write("linux", events.OpUpdate, appending("b"))
 		n.wantValue("linux", "ab")
 	})
@@ -56,12 +51,7 @@ func TestProposer_MovingKeyKeepsItsWrites(t *testing.T) {
 	scenario(t, "level all waits for every earlier owner", before, func(t *testing.T, n *network) {
 		n.plant(value("a"), "android")
 		n.adopt(after)
-		n.route(func(m message) fate {
-			if m.to == "android" {
-				return fate{delay: 10 * time.Millisecond}
-			}
-			return fate{}
-		})
+		n.slowDown("android")
 		if a := n.do("linux", events.OpGet, events.Request{Level: events.LevelAll}); string(a.Value) != "a" {
 			t.Errorf("get: %s %q %s, want a", a.Status, a.Value, a.Error)
 		}

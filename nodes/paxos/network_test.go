@@ -143,6 +143,16 @@ func (n *network) cutOff(names ...string) {
 	n.route(func(m message) fate { return fate{lost: slices.Contains(names, m.to)} })
 }
 
+// slowDown lets all further messages to the named nodes arrive after the others have been answered.
+func (n *network) slowDown(names ...string) {
+	n.route(func(m message) fate {
+		if slices.Contains(names, m.to) {
+			return fate{delay: 20 * time.Millisecond}
+		}
+		return fate{}
+	})
+}
+
 // messages returns those with the given operation that were sent since the rule was set.
 func (n *network) messages(op events.Op) []message {
 	n.mu.Lock()

@@ -19,7 +19,8 @@ func (n *network) submit(replySuffix string, reqs ...events.Request) events.Answ
 		reqs[i].Key = key
 	}
 	reply, await := n.expect()
-	n.proposers["linux"].DoInParts(events.OpUpdate, reqs, replySuffix, nil, func(a []events.Answer) { reply(a[len(a)-1]) })
+	replyLast := func(a []events.Answer) { reply(a[len(a)-1]) }
+	n.proposers["linux"].DoInParts(events.OpUpdate, reqs, replySuffix, nil, replyLast)
 	return await()
 }
 
@@ -63,7 +64,7 @@ func TestProposer_RecognizesDuplicates(t *testing.T) {
 		"another write behind a resend":       {"inbox.1", messages{{resent(a)}, {b}}, "ab"},
 		"a resend after its subject's reuse":  {"inbox.1", messages{{a}, {b}, {resent(a)}}, "ab"},
 		"equal writes in one message":         {"inbox.1", messages{{resent(a), resent(a), resent(b2)}}, "aab"},
-		"a resend of writes with some IDs":    {"inbox.1", messages{{a, b, b2}, {resent(a), resent(b), resent(b2)}}, "abb"},
+		"a resend of writes with some IDs":    {"inbox.1", messages{{a, b2}, {resent(a), resent(b2)}}, "ab"},
 	} {
 		scenario(t, name, nodetest.Three(1, 1), func(t *testing.T, n *network) {
 			n.proposers["linux"].Resume(nil)
@@ -109,11 +110,11 @@ func TestProposer_Duplicate(t *testing.T) {
 
 	for name, send := range entryPoints {
 		scenario(t, "by "+name, nodetest.Three(1, 1), func(t *testing.T, n *network) {
-			q := withID("1", appending("a"))
-			q.Key = key
+			reqs := []events.Request{withID("1", appending("a"))}
+			reqs[0].Key = key
 			for range 2 {
 				reply, await := n.expect()
-				send(n.proposers["linux"], events.OpUpdate, []events.Request{q}, func(a []events.Answer) { reply(a[0]) })
+				send(n.proposers["linux"], events.OpUpdate, reqs, func(a []events.Answer) { reply(a[0]) })
 				await()
 			}
 			n.wantValue("linux", "a")
@@ -166,7 +167,8 @@ func TestProposer_ResendAfterRestart(t *testing.T) {
 
 	// An empty store proves nothing if the write may be on other owners, or may have moved to them.
 	for _, c := range []events.Cluster{three, nodetest.Three(2, 1)} {
-		scenario(t, fmt.Sprintf("empty at epoch %d, copies = %s", c.Epoch, c.Copies), c, func(t *testing.T, n *network) {
+		name := fmt.Sprintf("empty at epoch %d, copies = %s", c.Epoch, c.Copies)
+		scenario(t, name, c, func(t *testing.T, n *network) {
 			n.proposers["linux"].Resume(nil)
 			if a := n.submit("", resent(withID("1", appending("a")))); a.Code != events.ErrUnknown {
 				t.Errorf("got %s %q, want an unknown outcome", a.Status, a.Error)

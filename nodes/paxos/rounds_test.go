@@ -15,6 +15,9 @@ import (
 
 var three = nodetest.Three(1, 3)
 
+// deletes are the two requests that delete a key.
+var deletes = map[events.Op]events.Request{events.OpDelete: {}, events.OpUpdate: {Update: events.UpdateDelete}}
+
 // Linux stores a write in its first round, but the other owners do not confirm that. The write takes effect once.
 func TestProposer_RetryDoesNotRepeatWrite(t *testing.T) {
 	superseded := fate{answer: &events.Answer{Status: events.StatusSuperseded}}
@@ -53,7 +56,7 @@ func TestProposer_RetryDoesNotRepeatWrite(t *testing.T) {
 // Android alone holds a write that was never acknowledged. An answer that rules the write out must stay true when
 // android returns.
 func TestProposer_UnconfirmedWriteDoesNotReturn(t *testing.T) {
-	for op, q := range map[events.Op]events.Request{events.OpDelete: {}, events.OpUpdate: {Update: events.UpdateDelete}} {
+	for op, q := range deletes {
 		scenario(t, "after a delete by "+string(op), three, func(t *testing.T, n *network) {
 			n.plant(value("a"), "android")
 			n.wait(time.Millisecond)
@@ -176,16 +179,23 @@ func TestProposer_Queue(t *testing.T) {
 	})
 
 	scenario(t, "the sender may reuse its buffer after the answer", three, func(t *testing.T, n *network) {
-		n.route(func(m message) fate {
-			if m.to == "android" {
-				return fate{delay: 20 * time.Millisecond}
-			}
-			return fate{}
-		})
+		n.slowDown("android")
 		put := value("a")
 		n.write("linux", events.OpPut, put)
 		put.Value[0] = 'x'
 		n.wait(time.Second)
+		if got := n.stored("android").Value; string(got) != "a" {
+			t.Errorf("android has %q, want a", got)
+		}
+	})
+
+	scenario(t, "the sender may reuse the target of a rename", three, func(t *testing.T, n *network) {
+		n.write("linux", events.OpPut, events.Request{Key: []byte("l2"), Value: []byte("a")})
+		n.slowDown("android")
+		target := bytes.Clone(key)
+		n.write("linux", events.OpUpdate, events.Request{Key: []byte("l2"), Update: events.UpdateRename, Other: target})
+		target[1] = 'x'
+		n.wait(200 * time.Millisecond)
 		if got := n.stored("android").Value; string(got) != "a" {
 			t.Errorf("android has %q, want a", got)
 		}
@@ -231,7 +241,7 @@ func TestProposer_Limits(t *testing.T) {
 }
 
 func TestProposer_Intents(t *testing.T) {
-	scenario(t, "a write is stored although the coordinator has an outdated lock", three, func(t *testing.T, n *network) {
+	scenario(t, "an outdated lock on the coordinator loses no write", three, func(t *testing.T, n *network) {
 		n.plant(intent(), "linux")
 		n.plant(value("a"), "mac", "android")
 		n.write("linux", events.OpUpdate, appending("b"))
@@ -271,7 +281,7 @@ func TestProposer_Intents(t *testing.T) {
 
 // WATCH compares the last write by a client, which Before names if that is not the tombstone itself.
 func TestProposer_ReadReportsDeleteAsLastWrite(t *testing.T) {
-	for op, q := range map[events.Op]events.Request{events.OpDelete: {}, events.OpUpdate: {Update: events.UpdateDelete}} {
+	for op, q := range deletes {
 		scenario(t, string(op), three, func(t *testing.T, n *network) {
 			n.write("linux", events.OpPut, value("a"))
 			deleted := n.write("linux", op, q).Version
@@ -379,7 +389,7 @@ func TestProposer_UnconfirmedClock(t *testing.T) {
 		n.wait(11 * time.Second)
 		n.exchangeInfos()
 		restartLinux(n, -5*time.Second)
-		n.do("linux", events.OpUpdate, events.Request{Update: events.UpdateTouch, TTL: 60_000, Left: 100})
+		n.do("linux", events.OpUpdate, events.Request{Update: events.UpdateTouch, Left: 100}) // would remove the TTL
 		n.wantValue("mac", "")
 	})
 }
@@ -391,7 +401,8 @@ func TestProposer_RefusesWriteAfterPause(t *testing.T) {
 			n.Nodes["linux"].Cutoffs.Tick(time.Second)
 			n.wait(3 * time.Second) // no further tick comes
 			reply, await := n.expect()
-			send(n.proposers["linux"], events.OpPut, []events.Request{{Key: key}}, func(a []events.Answer) { reply(a[0]) })
+			put := []events.Request{{Key: key}}
+			send(n.proposers["linux"], events.OpPut, put, func(a []events.Answer) { reply(a[0]) })
 			if a := await(); a.Code != events.ErrLate {
 				t.Errorf("got %s %q, want late", a.Status, a.Error)
 			}
