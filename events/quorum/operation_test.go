@@ -28,8 +28,31 @@ func describe(a *quorum.Ask) string {
 	return strings.Join(append(words, strings.Join(a.Nodes, "+")), " ")
 }
 
-// Each step has the form "expected request → answers"; see answers for the notation. The recipients of the first step
-// are the key's owners.
+// play checks that o takes exactly the given steps, and returns its outcome. Each step has the form
+// "expected request → answers"; see answers for the notation.
+func play(t *testing.T, o *quorum.Operation, steps []string) quorum.Outcome {
+	t.Helper()
+	more := true
+	for i, step := range steps {
+		want, reply, _ := strings.Cut(step, " → ")
+		if !more {
+			t.Fatalf("step %d: got no request, want %q", i, want)
+		}
+		if got := describe(o.Ask()); got != want {
+			t.Fatalf("step %d: got request %q, want %q", i, got, want)
+		}
+		for _, a := range answers(reply) {
+			o.Tally().Add(a)
+		}
+		more = o.Next()
+	}
+	if more {
+		t.Fatalf("unexpected request: %s", describe(o.Ask()))
+	}
+	return o.Outcome()
+}
+
+// The recipients of the first step are the key's owners.
 func TestOperation(t *testing.T) {
 	for name, tt := range map[string]struct {
 		op        events.Op
@@ -102,6 +125,21 @@ func TestOperation(t *testing.T) {
 			"delete linux → linux absent also-ask=mac",
 			"get head linux+mac → linux deleted version=2, mac absent",
 		}, "absent linux", nil},
+		"delete, another node holds an intent": {events.OpDelete, false, []string{
+			"delete linux → linux absent version=2 also-ask=mac",
+			"get head linux+mac → linux deleted version=2, mac busy intent version=1",
+		}, "deleted linux", nil},
+		"delete, refused": {events.OpDelete, false, []string{
+			"delete linux → linux readonly also-ask=mac",
+		}, "", events.ErrReadOnly},
+		"update, not repeated once it is applied": {events.OpUpdate, false, []string{
+			"update add linux → linux stored version=2 also-ask=mac",
+		}, "stored linux", nil},
+		"update, the owner refuses the newer value": {events.OpUpdate, false, []string{
+			"update add linux → linux absent also-ask=mac",
+			"get linux+mac → linux absent, mac found version=1",
+			"update adopt linux → linux readonly",
+		}, "", events.ErrReadOnly},
 		"update": {events.OpUpdate, false, []string{
 			"update add linux → linux stored version=1",
 		}, "stored linux", nil},
@@ -154,25 +192,9 @@ func TestOperation(t *testing.T) {
 			first, _, _ := strings.Cut(tt.steps[0], " → ")
 			owners := strings.Split(first[strings.LastIndex(first, " ")+1:], "+")
 			o := quorum.Begin(quorum.Question{Op: tt.op, Nodes: nodes, Owners: owners, Broadcast: tt.broadcast}, r)
-			for i, more := 0, true; more; i, more = i+1, o.Next() {
-				if i == len(tt.steps) {
-					t.Fatalf("unexpected request: %s", describe(o.Ask()))
-				}
-				want, reply, _ := strings.Cut(tt.steps[i], " → ")
-				if got := describe(o.Ask()); got != want {
-					t.Fatalf("step %d: got request %q, want %q", i, got, want)
-				}
-				for _, a := range answers(reply) {
-					o.Tally().Add(a)
-				}
-				if i == len(tt.steps)-1 {
-					defer func() {
-						if got := o.Outcome(); !errors.Is(got.Err, tt.err) || tt.err == nil && fmt.Sprint(got.Status, " ", got.Winner.Node) != tt.want {
-							t.Errorf("got %s from %s (%v), want %s (%v)",
-								got.Status, got.Winner.Node, got.Err, tt.want, tt.err)
-						}
-					}()
-				}
+			got := play(t, o, tt.steps)
+			if !errors.Is(got.Err, tt.err) || tt.err == nil && fmt.Sprint(got.Status, " ", got.Winner.Node) != tt.want {
+				t.Errorf("got %s from %s (%v), want %s (%v)", got.Status, got.Winner.Node, got.Err, tt.want, tt.err)
 			}
 		})
 	}
@@ -188,10 +210,49 @@ func TestTally_NoAnswer(t *testing.T) {
 		if err := tally.Outcome().Err; err != cause {
 			t.Errorf("%s: %v, want %v", op, err, cause)
 		}
+
+		// "Nothing was done" must not be reported of an owner that may have executed the request, or has done so.
+		tally.Add(answers(map[events.Op]string{events.OpPut: "linux stored", events.OpGet: "linux found"}[op])[0])
+		if err := tally.Outcome().Err; err != nil {
+			t.Errorf("%s that the owner has answered after all: %v", op, err)
+		}
+		tally = quorum.New(quorum.Question{Op: op, Nodes: nodes, Owners: []string{"linux"}})
+		tally.NoAnswer("mac", cause)
+		if err := tally.Outcome().Err; errors.Is(err, cause) {
+			t.Errorf("%s: got %v, which concerns another node", op, err)
+		}
+
 		tally = quorum.New(quorum.Question{Op: op, Nodes: nodes, Owners: []string{"linux", "mac"}})
 		tally.NoAnswer("linux", cause)
 		if err := tally.Outcome().Err; errors.Is(err, cause) {
 			t.Errorf("%s with two owners: got %v, want a generic error", op, err)
+		}
+	}
+}
+
+// A write is repeated after an intent is resolved only if it has had no effect.
+func TestOutcome_AwaitsIntent(t *testing.T) {
+	for _, tt := range []struct {
+		op     events.Op
+		owners []string
+		steps  []string
+		want   bool
+	}{
+		{events.OpPut, nodes[:1], []string{"put linux → linux busy intent version=1"}, true},
+		{events.OpPut, nodes[:1], []string{"put linux → linux busy"}, false},
+		{events.OpPut, nodes[:2], []string{"put linux+mac → linux stored version=2, mac busy intent version=1"}, false},
+		{events.OpUpdate, nodes[:1], []string{
+			"update linux → linux absent also-ask=mac",
+			"get linux+mac → linux absent, mac busy intent version=1",
+		}, true},
+		{events.OpDelete, nodes[:1], []string{
+			"delete linux → linux absent version=1 also-ask=mac",
+			"get head linux+mac → linux deleted version=1, mac busy intent version=2",
+		}, false},
+	} {
+		o := quorum.Begin(quorum.Question{Op: tt.op, Nodes: nodes, Owners: tt.owners}, events.Request{})
+		if got := play(t, o, tt.steps); got.AwaitsIntent() != tt.want {
+			t.Errorf("%q: AwaitsIntent() = %t after %v", tt.steps, !tt.want, got.Err)
 		}
 	}
 }

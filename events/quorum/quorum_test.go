@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -33,7 +34,8 @@ var (
 )
 
 // answers parses a list such as "linux absent also-ask=mac+pi, mac found version=2". Each answer has a node, a status,
-// and any further fields of [events.Answer] by name.
+// and any further fields of [events.Answer] by name. "intent" marks a refusal because of a leftover intent, "expired" a
+// value that has expired, and "omitted" a value that the answer leaves out.
 func answers(text string) (list []events.Answer) {
 	for part := range strings.SplitSeq(text, ", ") {
 		words := strings.Fields(part)
@@ -55,6 +57,17 @@ func answers(text string) (list []events.Answer) {
 				a.AlsoAsk = strings.Split(value, "+")
 			case "map":
 				a.Map = mapIDs[value]
+			case "enough":
+				a.Enough, _ = strconv.Atoi(value)
+			case "value":
+				a.Value = []byte(value)
+				a.Bytes = int64(len(value))
+			case "omitted":
+				a.Bytes = 1
+			case "expired":
+				a.Expires = 1
+			case "intent":
+				a.Code = events.ErrBusy
 			default:
 				panic("unknown field in an answer: " + field)
 			}
@@ -408,6 +421,60 @@ var tallyCases = []struct {
 		answers: "linux absent, mac absent",
 		want:    result{status: "error", err: events.ErrNotFound},
 	},
+	// A put reports the version that a get would return.
+	{
+		op:      events.OpPut,
+		owners:  "linux mac",
+		answers: "linux stored version=1, mac stored version=2",
+		want:    result{status: "stored", winner: "mac"},
+	},
+	// What a delete has replaced decides its result, and not the version of its tombstone.
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac",
+		answers: "linux deleted version=2 before=1, mac absent version=3",
+		want:    result{status: "deleted", winner: "linux"},
+	},
+	{
+		op:      events.OpDelete,
+		owners:  "linux mac android",
+		answers: "linux absent version=3, mac absent version=3 before=2, android deleted version=3 before=1",
+		want:    result{status: "absent", winner: "mac"},
+	},
+	// An older tombstone hides nothing.
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux found version=2, mac deleted version=1",
+		want:    result{status: "found", winner: "linux"},
+	},
+	// A value that has expired on one node has expired.
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux found version=1, mac deleted version=1",
+		want:    result{status: "error", winner: "mac", err: events.ErrNotFound},
+	},
+	// Only another owner's value makes up for an owner that does not answer.
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux deleted version=1",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux absent also-ask=android, android found version=1",
+		want:    result{undecided: true, err: events.ErrOwnerOffline},
+	},
+	// The newest intent blocks a get, even if another intent is obsolete.
+	{
+		op:      events.OpGet,
+		owners:  "linux",
+		answers: "linux found version=2 also-ask=mac+android, mac busy intent version=1, android busy intent version=3",
+		want:    result{status: "error", winner: "android", err: events.ErrBusy},
+	},
 }
 
 // An answer based on another cluster map does not count as an owner's answer, and a conflict between maps never results
@@ -460,6 +527,19 @@ func TestTally_UnresponsiveOwnerAndNewerMap(t *testing.T) {
 	tally.Add(events.Answer{Node: "mac", Status: events.StatusStaleMap, Map: events.MapID{Epoch: 2}})
 	if o := tally.Outcome(); !errors.Is(o.Err, events.ErrUnknown) || tally.Certain() {
 		t.Errorf("%v, want %v", o.Err, events.ErrUnknown)
+	}
+}
+
+// The same holds for an earlier owner that has left the map: under another map, it cannot vouch for an absent key.
+func TestTally_RemovedNodeUsesAnotherMap(t *testing.T) {
+	for name, want := range map[string]error{"mine": events.ErrNotFound, "older": events.ErrOwnerOffline} {
+		tally := quorum.New(quorum.Question{Op: events.OpGet, Nodes: nodes, Owners: nodes[:1], Map: mapIDs["mine"]})
+		for _, a := range answers("linux absent also-ask=pi map=mine, pi not-stored map=" + name) {
+			tally.Add(a)
+		}
+		if err := tally.Outcome().Err; !errors.Is(err, want) {
+			t.Errorf("map %s: %v, want %v", name, err, want)
+		}
 	}
 }
 
