@@ -455,6 +455,12 @@ var tallyCases = []struct {
 		answers: "linux found version=1, mac deleted version=1",
 		want:    result{status: "error", winner: "mac", err: events.ErrNotFound},
 	},
+	{
+		op:      events.OpGet,
+		owners:  "linux mac",
+		answers: "linux deleted version=1, mac found version=1",
+		want:    result{status: "error", winner: "linux", err: events.ErrNotFound},
+	},
 	// Only another owner's value makes up for an owner that does not answer.
 	{
 		op:      events.OpGet,

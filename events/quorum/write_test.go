@@ -90,6 +90,7 @@ func TestWrite_NewestRecord(t *testing.T) {
 	}
 	for text, want := range map[string]state{
 		"linux absent, mac absent":                                   {agreed: true},
+		"linux found version=1 value=a, mac superseded version=2":    {value: "a"},
 		"linux absent, mac busy":                                     {},
 		"linux found version=1 value=a, mac found version=2 value=b": {value: "b"},
 		"linux found version=2 omitted, mac found version=1 value=a": {lacksValue: true},
