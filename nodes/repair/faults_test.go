@@ -80,6 +80,7 @@ func (s *stepped) start(o repair.Options) *repair.Repair {
 	o.Node = s.nodes["a"]
 	o.Ask = s.ask
 	o.Wait = sleep
+	o.Resolve = func(...[]byte) {}
 	o.Failed = func(err error) { s.t.Log(err) }
 	return repair.New(o)
 }
@@ -145,14 +146,31 @@ func (s *stepped) wantHeld(record events.Record, names ...string) {
 	}
 }
 
+// declinesComparisons reports whether a would decline a comparison that b begins; see [reconcile.Request.IfFree].
+func (s *stepped) declinesComparisons(ifFree bool) bool {
+	q := reconcile.Request{Kind: reconcile.Summarize, IfFree: ifFree}
+	answers, _ := s.request("b", "a", events.OpDigest, []events.Request{{To: "b", Value: q.Encode()}})
+	reply, err := reconcile.DecodeReply(answers[0].Value)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return reply.Declined
+}
+
 func (s *stepped) cut(name string) { s.set(func(p *path) { p.cut = name }) }
 
-// refillOrFail runs the refill of a, which must end.
-func (s *stepped) refillOrFail() {
+// refillOrFail runs the refill of a, which must end. older are the records of a data directory that it has set aside.
+func (s *stepped) refillOrFail(older ...events.Record) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
 	defer cancel()
-	if err := s.start(repair.Options{}).Refill(ctx); err != nil {
+	walkOlder := func(each func(events.Record) error) (err error) {
+		for _, record := range older {
+			err = errors.Join(err, each(record))
+		}
+		return err
+	}
+	if err := s.start(repair.Options{Older: walkOlder}).Refill(ctx); err != nil {
 		s.t.Fatalf("the refill does not end: %v", err)
 	}
 }
@@ -303,12 +321,10 @@ func TestRefill_FromOlderRelease(t *testing.T) {
 // after another comparison, or the value on b would return.
 func TestPurge_ComparesAfterRaisingTheFloor(t *testing.T) {
 	scenario(t, "", everywhere, func(t *testing.T, s *stepped) {
-		const keys = 20
-		s.write(writes{count: keys, valueSize: 1})
-		deleted := s.version()
+		var deleted events.Version
 		var tombstones []events.Record
 		s.fault = func(c *call) {
-			if c.to != "c" || c.inner.Kind != reconcile.Summarize || c.inner.Cells > 0 {
+			if c.to != "c" || c.inner.Kind != reconcile.Summarize {
 				return
 			}
 			tombstone := events.Record{Key: keyAt(len(tombstones)), Deleted: true, Version: deleted}
@@ -317,15 +333,33 @@ func TestPurge_ComparesAfterRaisingTheFloor(t *testing.T) {
 			}
 		}
 
+		s.write(writes{count: 40, valueSize: 1})
 		r := s.start(repair.Options{Every: 18 * time.Second})
-		for round := 0; s.nodes["a"].PurgedUpTo().Compare(deleted) < 0; round++ {
-			if round == 40 {
-				t.Fatal("nothing is purged")
+		for range 2 { // every purge, and not only the first
+			deleted = s.version()
+			for round := 0; s.nodes["a"].PurgedUpTo().Compare(deleted) < 0; round++ {
+				if round == 40 {
+					t.Fatal("nothing is purged")
+				}
+				s.rounds(r, 1)
 			}
-			s.rounds(r, 1)
+			for _, tombstone := range tombstones {
+				s.wantHeld(tombstone, "b")
+			}
 		}
-		for _, tombstone := range tombstones {
-			s.wantHeld(tombstone, "b")
+	})
+}
+
+// A tombstone that is old enough to be purged is still fetched if it hides a value here.
+func TestRepair_OldTombstoneReplacesAValue(t *testing.T) {
+	scenario(t, "", clusterOf(1, 2, share, share), func(t *testing.T, s *stepped) {
+		s.store(s.value("k"), "a", "b")
+		s.store(s.tombstone("k"), "b")
+		s.nodes["a"].PurgeTombstones(s.version())
+		synctest.Wait()
+		s.rounds(s.start(repair.Options{}), 2)
+		if a := s.get("a", "k"); a.Status == events.StatusFound {
+			t.Error("a still holds the deleted value")
 		}
 	})
 }
@@ -339,6 +373,15 @@ func TestPurge_WaitsForEveryHolder(t *testing.T) {
 			s.fault = func(c *call) {
 				if c.reqs[0].Level == events.LevelAll { // it cannot be rewritten either
 					c.err = errLost
+				}
+			}
+		},
+		"an owner rejects it, and cannot read its own record": func(s *stepped, tombstone events.Record) {
+			s.store(tombstone, "a", "b")
+			s.vote("c", events.OpPrepare, events.Request{Key: tombstone.Key, Version: s.version()})
+			s.fault = func(c *call) {
+				if c.op == events.OpGet {
+					c.refuse(events.ErrCorrupt, func(int) bool { return true })
 				}
 			}
 		},
@@ -410,7 +453,7 @@ func TestRepair_SpreadsAMissedWrite(t *testing.T) {
 		"to a node that was down": {[]string{"a", "c"}, "b", true},
 		"after an absence":        {[]string{"b", "c"}, "a", false},
 	} {
-		scenario(t, name, everywhere, func(_ *testing.T, s *stepped) {
+		scenario(t, name, everywhere, func(t *testing.T, s *stepped) {
 			s.store(s.value("k"), "a", "b", "c")
 			r := s.start(repair.Options{})
 			s.rounds(r, 1)
@@ -427,6 +470,9 @@ func TestRepair_SpreadsAMissedWrite(t *testing.T) {
 			s.cut("")
 			s.rounds(r, 3)
 			s.wantHeld(missed, "a", "b", "c")
+			if s.declinesComparisons(true) {
+				t.Error("a has caught up, but still declines what the others would send")
+			}
 		})
 	}
 }
@@ -527,7 +573,8 @@ func TestHandover_EveryMatchWaitsForEveryOwner(t *testing.T) {
 	})
 }
 
-// A node stores a record in spite of its promise only if that record is chosen, and cannot be purged.
+// A node stores a record in spite of its promise only if that record is chosen, and cannot be purged. It gets
+// any other record by having it rewritten under a new ballot.
 func TestLearn_OnlyWhatIsChosen(t *testing.T) {
 	moved := clusterOf(2, 3, share, share, `prefix "k"`)
 	for name, tt := range map[string]struct {
@@ -543,6 +590,8 @@ func TestLearn_OnlyWhatIsChosen(t *testing.T) {
 			func(s *stepped, r *events.Record) { *r = s.tombstone("k") }, false},
 		"a value with a TTL": {everywhere, []string{"b", "c"},
 			func(_ *stepped, r *events.Record) { r.Expires = time.Now().Add(time.Hour).UnixMilli() }, false},
+		"an intent": {everywhere, []string{"b", "c"},
+			func(_ *stepped, r *events.Record) { r.Expires = events.IntentExpires }, false},
 		"a key that may be moving": {everywhere, []string{"b", "c"},
 			func(s *stepped, _ *events.Record) { s.adopt(moved) }, false},
 	} {
@@ -561,16 +610,15 @@ func TestLearn_OnlyWhatIsChosen(t *testing.T) {
 					return
 				}
 				learned = true
-				q := reconcile.Request{Kind: reconcile.Summarize}
-				answers, _ := s.request("b", "a", events.OpDigest, []events.Request{{To: "b", Value: q.Encode()}})
-				if reply, err := reconcile.DecodeReply(answers[0].Value); err != nil || !reply.Declined {
-					t.Errorf("a comparison, and so a purge, is possible meanwhile (%v)", err)
+				if !s.declinesComparisons(false) {
+					t.Error("a comparison, and so a purge, is possible meanwhile")
 				}
 			}
 			s.rounds(s.start(repair.Options{}), 1)
 			if learned != tt.want {
 				t.Errorf("learned: %t, want %t", learned, tt.want)
 			}
+			s.wantHeld(record, "a")
 		})
 	}
 }
@@ -593,5 +641,95 @@ func TestRepair_DamageOnTwoOwners(t *testing.T) {
 		if a := s.get("a", key); a.Status != events.StatusCorrupt {
 			t.Errorf("a answers %s with version %s, want corrupt", a.Status, a.Version)
 		}
+	})
+}
+
+// A long value travels in a message of its own. It too stays until its new owner has it.
+func TestHandover_KeepsALongValue(t *testing.T) {
+	scenario(t, "", clusterOf(1, 1, share, unused), func(_ *testing.T, s *stepped) {
+		record := s.value("k1")
+		record.Value = make([]byte, 100<<10)
+		s.store(record, "a")
+		s.change(clusterOf(2, 1, unused, share))
+		s.fault = skipping(reconcile.Put, "b")
+		s.rounds(s.start(repair.Options{Batch: 1 << 10}), 1)
+		s.wantHeld(record, "a")
+	})
+}
+
+// A client may have seen a value expire on its earlier owner, so it must not live on at an owner whose clock is slow.
+func TestHandover_PassesOnAnExpiry(t *testing.T) {
+	scenario(t, "", clusterOf(1, 2, share, `prefix "k"`, unused), func(t *testing.T, s *stepped) {
+		record := s.value("k")
+		record.Expires = time.Now().Add(time.Second).UnixMilli()
+		s.store(record, "a")
+		record.Expires += time.Hour.Milliseconds() // in effect, the clock of b is an hour behind
+		s.store(record, "b")
+		time.Sleep(2 * time.Second)
+
+		s.change(clusterOf(2, 2, `prefix "x"`, share, share))
+		s.rounds(s.start(repair.Options{}), 2)
+		if s.get("b", "k").Status == events.StatusFound && !s.holds("a", record) {
+			t.Error("a has dropped the expired value, and b still returns it")
+		}
+	})
+}
+
+// A node may turn out to run release 0.2.0 in the middle of a comparison. Its listing then has no values.
+func TestRefill_PartnerIsDowngraded(t *testing.T) {
+	scenario(t, "", clusterOf(1, 2, share, share), func(_ *testing.T, s *stepped) {
+		s.write(writes{count: 2, valueSize: 1})
+		s.lose("a")
+		summaries := 0
+		s.fault = func(c *call) {
+			if c.inner.Kind == reconcile.Summarize {
+				summaries++
+			}
+			if summaries == 2 { // the first one only estimates the backlog
+				info := s.nodes["b"].Info()
+				info.HashTags = false
+				s.nodes["a"].Members().RecordInfo(info, events.PathNATS, time.Now())
+			}
+		}
+		s.refillOrFail()
+		s.wantConverged(2)
+	})
+}
+
+// If the other owner has also begun with an empty data directory, the one that was set aside holds the only copy. That
+// stays true when the other owner has made promises since.
+func TestRefill_RecoversTheOnlyCopy(t *testing.T) {
+	for name, prepare := range map[string]func(*stepped){
+		"the other owner has promised nothing before the refill": func(*stepped) {},
+		"the other owner has finished its refill first": func(s *stepped) {
+			s.lose("b")
+			time.Sleep(time.Second)
+			if err := s.nodes["b"].FinishRefill(s.version()); err != nil {
+				s.t.Fatal(err)
+			}
+		},
+	} {
+		scenario(t, name, clusterOf(1, 2, `prefix "k"`, `prefix "k"`, share), func(_ *testing.T, s *stepped) {
+			record := s.value("k")
+			for i := range 8 { // c owns some of these, so the cluster is not new
+				_, _ = s.request("c", "c", events.OpPrepare, []events.Request{{Key: keyAt(i), Version: s.version()}})
+			}
+			s.lose("a")
+			prepare(s)
+			s.refillOrFail(record)
+			s.wantHeld(record, "a")
+		})
+	}
+}
+
+// A node that is to store nothing from now on may still hold the only remaining copy, until it has handed over.
+func TestRefill_CopiesFromAnEarlierOwner(t *testing.T) {
+	scenario(t, "", clusterOf(1, 2, share, unused, share), func(_ *testing.T, s *stepped) {
+		record := s.value("k")
+		s.store(record, "a", "c")
+		s.change(clusterOf(2, 2, share, share, "nothing"))
+		s.lose("a")
+		s.refillOrFail()
+		s.wantHeld(record, "a")
 	})
 }
