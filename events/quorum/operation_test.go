@@ -53,137 +53,139 @@ func play(t *testing.T, o *quorum.Operation, steps []string) quorum.Outcome {
 }
 
 // The recipients of the first step are the key's owners.
+var operationCases = map[string]struct {
+	op        events.Op
+	broadcast bool
+	steps     []string
+	want      string
+	err       error
+}{
+	"get": {events.OpGet, false, []string{
+		"get linux → linux found version=1",
+	}, "found linux", nil},
+	"get, another node may hold the key": {events.OpGet, false, []string{
+		"get linux → linux found version=1 also-ask=mac",
+		"get mac → mac found version=2",
+	}, "found mac", nil},
+	"get, broadcast": {events.OpGet, true, []string{
+		"get linux → linux found version=1 also-ask=mac, mac found version=2",
+	}, "found mac", nil},
+	"get, the other node is unresponsive": {events.OpGet, false, []string{
+		"get linux → linux absent also-ask=mac",
+		"get mac → ",
+	}, "", events.ErrOwnerOffline},
+	"put": {events.OpPut, false, []string{
+		"put linux → linux stored version=1",
+	}, "stored linux", nil},
+	"delete": {events.OpDelete, false, []string{
+		"delete linux → linux absent",
+	}, "absent linux", nil},
+	"delete, another node holds the key": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=2 also-ask=mac",
+		"get head linux+mac → linux deleted version=2, mac found version=1",
+	}, "deleted linux", nil},
+	"delete, a removed node holds the key": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=2 also-ask=pi",
+		"get head linux+pi → linux deleted version=2, pi found version=1",
+	}, "deleted linux", nil},
+	"delete, already deleted": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=2 before=1 also-ask=mac",
+		"get head linux+mac → linux deleted version=2, mac found version=1",
+	}, "absent linux", nil},
+	"delete, already deleted on another node": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=3 also-ask=mac+pi",
+		"get head linux+mac+pi → linux deleted version=3, mac deleted version=2, pi found version=1",
+	}, "absent linux", nil},
+	"delete, one node is unresponsive": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=3 also-ask=mac+pi",
+		"get head linux+mac+pi → linux deleted version=3, pi found version=1",
+	}, "", events.ErrUnknown},
+	"delete, the owner's value was stale": {events.OpDelete, false, []string{
+		"delete linux → linux deleted version=3 before=1 also-ask=mac",
+		"get head linux+mac → linux deleted version=3, mac deleted version=2",
+	}, "absent linux", nil},
+	"delete, the owner's value was current": {events.OpDelete, false, []string{
+		"delete linux → linux deleted version=3 before=2 also-ask=mac",
+		"get head linux+mac → linux deleted version=3, mac found version=1",
+	}, "deleted linux", nil},
+	"delete, written again meanwhile": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=1 also-ask=mac",
+		"get head linux+mac → linux found version=2, mac absent",
+	}, "absent linux", nil},
+	"delete, each owner assigns a version": {events.OpDelete, false, []string{
+		"delete linux+mac → linux deleted version=2 before=1 also-ask=android, mac deleted version=3 before=1",
+		"get head linux+mac+android → linux deleted version=2, mac deleted version=3, android absent",
+	}, "deleted mac", nil},
+	"delete, the second owner names the holder": {events.OpDelete, false, []string{
+		"delete linux+mac → linux absent version=2, mac absent version=2 also-ask=android",
+		"get head linux+mac+android → linux deleted version=2, mac deleted version=2, android found version=1",
+	}, "deleted linux", nil},
+	"delete, no other node holds the key": {events.OpDelete, true, []string{
+		"delete linux → linux absent also-ask=mac",
+		"get head linux+mac → linux deleted version=2, mac absent",
+	}, "absent linux", nil},
+	"delete, another node holds an intent": {events.OpDelete, false, []string{
+		"delete linux → linux absent version=2 also-ask=mac",
+		"get head linux+mac → linux deleted version=2, mac busy intent version=1",
+	}, "deleted linux", nil},
+	"delete, refused": {events.OpDelete, false, []string{
+		"delete linux → linux readonly also-ask=mac",
+	}, "", events.ErrReadOnly},
+	"update, not repeated once it is applied": {events.OpUpdate, false, []string{
+		"update add linux → linux stored version=2 also-ask=mac",
+	}, "stored linux", nil},
+	"update, the owner refuses the newer value": {events.OpUpdate, false, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux absent, mac found version=1",
+		"update adopt linux → linux readonly",
+	}, "", events.ErrReadOnly},
+	"update": {events.OpUpdate, false, []string{
+		"update add linux → linux stored version=1",
+	}, "stored linux", nil},
+	"update, absent key": {events.OpUpdate, false, []string{
+		"update add linux → linux absent",
+	}, "absent linux", nil},
+	"update, no other node holds the key": {events.OpUpdate, false, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux absent, mac absent",
+		"update add again linux → linux stored version=2",
+	}, "stored linux", nil},
+	"update, the owner's value is newer": {events.OpUpdate, false, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux found version=2, mac found version=1",
+		"update add again linux → linux stored version=2",
+	}, "stored linux", nil},
+	"update, another node's value is newer": {events.OpUpdate, true, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux absent, mac found version=1",
+		"update adopt linux → linux stored version=1",
+		"update add again linux → linux stored version=2",
+	}, "stored linux", nil},
+	"update, another node has a tombstone": {events.OpUpdate, true, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux found version=1 also-ask=mac, mac deleted version=2",
+		"update adopt expires=1 linux → linux stored version=2",
+		"update add again linux → linux stored version=2",
+	}, "stored linux", nil},
+	"update, a newer write arrives": {events.OpUpdate, false, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux absent, mac found version=1",
+		"update adopt linux → linux superseded version=2",
+		"update add again linux → linux unchanged",
+	}, "unchanged linux", nil},
+	"update, the other node is unresponsive": {events.OpUpdate, false, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux absent",
+	}, "", events.ErrOwnerOffline},
+	"update, the owner stops answering": {events.OpUpdate, false, []string{
+		"update add linux → linux absent also-ask=mac",
+		"get linux+mac → linux absent, mac found version=1",
+		"update adopt linux → ",
+	}, "", events.ErrUnknown},
+}
+
 func TestOperation(t *testing.T) {
-	for name, tt := range map[string]struct {
-		op        events.Op
-		broadcast bool
-		steps     []string
-		want      string
-		err       error
-	}{
-		"get": {events.OpGet, false, []string{
-			"get linux → linux found version=1",
-		}, "found linux", nil},
-		"get, another node may hold the key": {events.OpGet, false, []string{
-			"get linux → linux found version=1 also-ask=mac",
-			"get mac → mac found version=2",
-		}, "found mac", nil},
-		"get, broadcast": {events.OpGet, true, []string{
-			"get linux → linux found version=1 also-ask=mac, mac found version=2",
-		}, "found mac", nil},
-		"get, the other node is unresponsive": {events.OpGet, false, []string{
-			"get linux → linux absent also-ask=mac",
-			"get mac → ",
-		}, "", events.ErrOwnerOffline},
-		"put": {events.OpPut, false, []string{
-			"put linux → linux stored version=1",
-		}, "stored linux", nil},
-		"delete": {events.OpDelete, false, []string{
-			"delete linux → linux absent",
-		}, "absent linux", nil},
-		"delete, another node holds the key": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=2 also-ask=mac",
-			"get head linux+mac → linux deleted version=2, mac found version=1",
-		}, "deleted linux", nil},
-		"delete, a removed node holds the key": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=2 also-ask=pi",
-			"get head linux+pi → linux deleted version=2, pi found version=1",
-		}, "deleted linux", nil},
-		"delete, already deleted": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=2 before=1 also-ask=mac",
-			"get head linux+mac → linux deleted version=2, mac found version=1",
-		}, "absent linux", nil},
-		"delete, already deleted on another node": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=3 also-ask=mac+pi",
-			"get head linux+mac+pi → linux deleted version=3, mac deleted version=2, pi found version=1",
-		}, "absent linux", nil},
-		"delete, one node is unresponsive": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=3 also-ask=mac+pi",
-			"get head linux+mac+pi → linux deleted version=3, pi found version=1",
-		}, "", events.ErrUnknown},
-		"delete, the owner's value was stale": {events.OpDelete, false, []string{
-			"delete linux → linux deleted version=3 before=1 also-ask=mac",
-			"get head linux+mac → linux deleted version=3, mac deleted version=2",
-		}, "absent linux", nil},
-		"delete, the owner's value was current": {events.OpDelete, false, []string{
-			"delete linux → linux deleted version=3 before=2 also-ask=mac",
-			"get head linux+mac → linux deleted version=3, mac found version=1",
-		}, "deleted linux", nil},
-		"delete, written again meanwhile": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=1 also-ask=mac",
-			"get head linux+mac → linux found version=2, mac absent",
-		}, "absent linux", nil},
-		"delete, each owner assigns a version": {events.OpDelete, false, []string{
-			"delete linux+mac → linux deleted version=2 before=1 also-ask=android, mac deleted version=3 before=1",
-			"get head linux+mac+android → linux deleted version=2, mac deleted version=3, android absent",
-		}, "deleted mac", nil},
-		"delete, the second owner names the holder": {events.OpDelete, false, []string{
-			"delete linux+mac → linux absent version=2, mac absent version=2 also-ask=android",
-			"get head linux+mac+android → linux deleted version=2, mac deleted version=2, android found version=1",
-		}, "deleted linux", nil},
-		"delete, no other node holds the key": {events.OpDelete, true, []string{
-			"delete linux → linux absent also-ask=mac",
-			"get head linux+mac → linux deleted version=2, mac absent",
-		}, "absent linux", nil},
-		"delete, another node holds an intent": {events.OpDelete, false, []string{
-			"delete linux → linux absent version=2 also-ask=mac",
-			"get head linux+mac → linux deleted version=2, mac busy intent version=1",
-		}, "deleted linux", nil},
-		"delete, refused": {events.OpDelete, false, []string{
-			"delete linux → linux readonly also-ask=mac",
-		}, "", events.ErrReadOnly},
-		"update, not repeated once it is applied": {events.OpUpdate, false, []string{
-			"update add linux → linux stored version=2 also-ask=mac",
-		}, "stored linux", nil},
-		"update, the owner refuses the newer value": {events.OpUpdate, false, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux absent, mac found version=1",
-			"update adopt linux → linux readonly",
-		}, "", events.ErrReadOnly},
-		"update": {events.OpUpdate, false, []string{
-			"update add linux → linux stored version=1",
-		}, "stored linux", nil},
-		"update, absent key": {events.OpUpdate, false, []string{
-			"update add linux → linux absent",
-		}, "absent linux", nil},
-		"update, no other node holds the key": {events.OpUpdate, false, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux absent, mac absent",
-			"update add again linux → linux stored version=2",
-		}, "stored linux", nil},
-		"update, the owner's value is newer": {events.OpUpdate, false, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux found version=2, mac found version=1",
-			"update add again linux → linux stored version=2",
-		}, "stored linux", nil},
-		"update, another node's value is newer": {events.OpUpdate, true, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux absent, mac found version=1",
-			"update adopt linux → linux stored version=1",
-			"update add again linux → linux stored version=2",
-		}, "stored linux", nil},
-		"update, another node has a tombstone": {events.OpUpdate, true, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux found version=1 also-ask=mac, mac deleted version=2",
-			"update adopt expires=1 linux → linux stored version=2",
-			"update add again linux → linux stored version=2",
-		}, "stored linux", nil},
-		"update, a newer write arrives": {events.OpUpdate, false, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux absent, mac found version=1",
-			"update adopt linux → linux superseded version=2",
-			"update add again linux → linux unchanged",
-		}, "unchanged linux", nil},
-		"update, the other node is unresponsive": {events.OpUpdate, false, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux absent",
-		}, "", events.ErrOwnerOffline},
-		"update, the owner stops answering": {events.OpUpdate, false, []string{
-			"update add linux → linux absent also-ask=mac",
-			"get linux+mac → linux absent, mac found version=1",
-			"update adopt linux → ",
-		}, "", events.ErrUnknown},
-	} {
+	for name, tt := range operationCases {
 		t.Run(name, func(t *testing.T) {
 			r := events.Request{Key: []byte("k")}
 			if tt.op == events.OpUpdate {
@@ -240,7 +242,7 @@ func TestOutcome_AwaitsIntent(t *testing.T) {
 	}{
 		{events.OpPut, nodes[:1], []string{"put linux → linux busy intent version=1"}, true},
 		{events.OpPut, nodes[:1], []string{"put linux → linux busy"}, false},
-		{events.OpPut, nodes[:2], []string{"put linux+mac → linux stored version=2, mac busy intent version=1"}, false},
+		{events.OpPut, nodes[:2], []string{"put linux+mac → linux stored, mac busy intent version=1"}, false},
 		{events.OpUpdate, nodes[:1], []string{
 			"update linux → linux absent also-ask=mac",
 			"get linux+mac → linux absent, mac busy intent version=1",

@@ -478,8 +478,8 @@ var tallyCases = []struct {
 	{
 		op:      events.OpGet,
 		owners:  "linux",
-		answers: "linux found version=2 also-ask=mac+android, mac busy intent version=1, android busy intent version=3",
-		want:    result{status: "error", winner: "android", err: events.ErrBusy},
+		answers: "linux found version=2 also-ask=mac+pi, mac busy intent version=1, pi busy intent version=3",
+		want:    result{status: "error", winner: "pi", err: events.ErrBusy},
 	},
 }
 
