@@ -139,3 +139,22 @@ func TestChangeMap_OvertakenVote(t *testing.T) {
 		}
 	})
 }
+
+// The voters that a change needs have just returned. They do not count as up yet, and their disks are slow.
+func TestChangeMap_VotersHaveJustReturned(t *testing.T) {
+	scenario(t, "waits for them", three, func(t *testing.T, n *network) {
+		table := n.Nodes["linux"].Members()
+		n.wait(time.Second)
+		for _, name := range []string{"mac", "android"} {
+			table.Unanswered(name, time.Now(), time.Now())
+		}
+		if table.CheckQuorum(time.Now()) == nil {
+			t.Fatal("a majority counts as up, so nothing is tested")
+		}
+
+		n.route(func(message) fate { return fate{answerDelay: 150 * time.Millisecond} })
+		if _, err := n.proposers["linux"].ChangeMap(nodetest.Three(2, 2)); err != nil {
+			t.Error(err)
+		}
+	})
+}

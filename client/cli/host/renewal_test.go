@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -115,6 +116,10 @@ func (ms machines) waitReady(names ...string) {
 			}
 			if up, err := ms.up(name); err != nil || len(up) < len(names) {
 				return fmt.Errorf("%s reaches %v over the bus: %v", name, up, err)
+			}
+			down := ms.all[name].Info().Down
+			if slices.ContainsFunc(names, func(other string) bool { return slices.Contains(down, other) }) {
+				return fmt.Errorf("%s reports %v as down", name, down)
 			}
 			return nil
 		})
