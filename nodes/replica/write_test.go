@@ -209,3 +209,16 @@ func TestNode_StopsForDuplicate(t *testing.T) {
 	b.now = b.now.Add(time.Hour)
 	b.want(b.one(events.OpGet, key("l1")), events.StatusAbsent, "")
 }
+
+// Only the writes that are waiting for the disk count toward the limit, so a node stays writable.
+func TestWrite_FinishedWritesLeaveTheLimit(t *testing.T) {
+	b := newFixture(t, "linux", cluster(1, 1))
+	puts := make([]events.Request, 256)
+	for i := range puts {
+		puts[i].Key = fmt.Appendf(nil, "l%d", i)
+	}
+
+	for range 16_384/len(puts) + 1 {
+		b.want(b.do(events.OpPut, puts...)[0], events.StatusStored, "")
+	}
+}
