@@ -3,6 +3,8 @@ package txn
 import (
 	"fmt"
 	"testing"
+
+	"dht/events"
 )
 
 func TestGroupCommit_LargeTransactionsQueue(t *testing.T) {
@@ -24,5 +26,34 @@ func TestGroupCommit_LargeTransactionsQueue(t *testing.T) {
 	g.leave(all[0].queue)
 	if all[2].queue == nil {
 		t.Error("the third transaction does not lead the next group")
+	}
+}
+
+// A group commits at its leader's level, and shares its errors. So it has only one level and one tenant.
+func TestGroupCommit_SeparatesLevelsAndTenants(t *testing.T) {
+	g := groupCommit{queues: map[string]*commitQueue{}}
+	for i, member := range []*Txn{
+		{level: events.LevelOne},
+		{level: events.LevelAll},
+		{level: events.LevelAll, Tenant: "shop"},
+		{level: events.LevelAll, Tenant: "blog"},
+	} {
+		member.Add([]byte("hot"))
+		if !g.join(member) {
+			t.Errorf("transaction %d has joined another group", i)
+		}
+	}
+}
+
+// A key that is listed twice would conflict with its own lock.
+func TestKeySet_HasEachKeyOnce(t *testing.T) {
+	var set KeySet
+	for n := range 2 * fewKeys {
+		for k := range n + 1 {
+			set.Add(fmt.Append(nil, k))
+		}
+		if len(set.Keys) != n+1 || string(set.Keys[n]) != fmt.Sprint(n) {
+			t.Fatalf("after adding the keys from 0 to %d, the set is %s", n, set.Keys)
+		}
 	}
 }
