@@ -38,3 +38,37 @@ func TestOutdated(t *testing.T) {
 		}
 	}
 }
+
+// A process does not exit for a rival that cannot take its place.
+func TestOutdated_RivalMustServe(t *testing.T) {
+	for name, change := range map[string]func(clone, rival *events.Info){
+		"another cluster":    func(_, r *events.Info) { r.Cluster.Name = "else" },
+		"an earlier release": func(_, r *events.Info) { r.Yields = false },
+		"it serves nothing":  func(_, r *events.Info) { r.Unavailable = true },
+		"it has an empty store too": func(c, r *events.Info) {
+			c.Unavailable = true
+			r.Origin, r.Newest = minute(1), events.Version{}
+		},
+		"it is an older clone with later writes": func(_, r *events.Info) { r.RestoredUpTo = minute(1) },
+	} {
+		clone := events.Info{Node: "pi", Yields: true, Origin: minute(0), Newest: minute(2), ID: minute(10)}
+		rival := clone
+		rival.Newest = minute(5)
+		change(&clone, &rival)
+		if members.Outdated(&clone, &rival) {
+			t.Errorf("%s: the process exits", name)
+		}
+	}
+}
+
+// An outdated rival may still answer requests for two heartbeat intervals.
+func TestTable_RivalIsLeaving(t *testing.T) {
+	table := table(t, cluster(1))
+	if table.RivalIsLeaving(noon) {
+		t.Error("a rival is leaving before any was seen")
+	}
+	table.NoteRival(noon)
+	if end := noon.Add(2 * events.BeatEvery); !table.RivalIsLeaving(end.Add(-1)) || table.RivalIsLeaving(end) {
+		t.Error("the rival must count as leaving for exactly two intervals")
+	}
+}
