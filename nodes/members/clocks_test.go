@@ -56,7 +56,8 @@ func TestTable_PeerExpiryClock(t *testing.T) {
 		{"it may run a little slower", []report{begin}, 2000, 6998, 0},
 		{"a heartbeat raises it", []report{begin, {false, first, 1000, 9000}}, 1000, 9000, 0},
 		{"a delayed heartbeat", []report{begin, {false, first, 1000, 5500}}, 1000, 5999, 499},
-		{"the next one is on time", []report{begin, {false, first, 1000, 5500}, {false, first, 2000, 7000}}, 2000, 7000, 0},
+		{"the next one is on time", []report{begin, {false, first, 1000, 5500}, {false, first, 2000, 7000}},
+			2000, 7000, 0},
 		{"a heartbeat without a date", []report{begin, {false, first, 1000, 0}}, 2000, 6998, 0},
 		{"a heartbeat of an unknown process", []report{begin, {false, second, 1000, 9000}}, 1000, 5999, 0},
 		{"a new process", []report{begin, {true, second, 1000, 2000}}, 1000, 2000, 0},
@@ -70,7 +71,8 @@ func TestTable_PeerExpiryClock(t *testing.T) {
 				date = 0
 			}
 			if r.info {
-				table.RecordInfo(events.Info{Node: "mac", ID: r.run, Time: wall, Date: date}, events.PathNATS, after(r.at))
+				table.RecordInfo(events.Info{Node: "mac", ID: r.run, Time: wall, Date: date},
+					events.PathNATS, after(r.at))
 			} else {
 				table.Beat(events.Beat{Node: "mac", Run: r.run, Time: wall, Date: date}, events.PathNATS, after(r.at))
 			}
@@ -115,7 +117,8 @@ func TestTable_Witness(t *testing.T) {
 		now := after(step.at)
 		table.Beat(events.Beat{Node: "linux"}, events.PathNATS, now)
 		if step.reports {
-			table.RecordInfo(events.Info{Node: "mac", Time: now.UnixMilli(), Date: now.UnixMilli()}, events.PathNATS, now)
+			table.RecordInfo(events.Info{Node: "mac", Time: now.UnixMilli(), Date: now.UnixMilli()},
+				events.PathNATS, now)
 		}
 		if c := table.Clocks(now, now.Add(-step.ahead))[0]; c.Witness != step.witness || c.Overdue != step.overdue {
 			t.Errorf("%s: got %+v, want Witness %v and Overdue %v", step.name, c, step.witness, step.overdue)

@@ -157,7 +157,7 @@ func TestCommit_DescribesTheWrite(t *testing.T) {
 
 // A client's value never passes for a lock, even if the write ends a hold.
 func TestCommit_ReservedExpiryTime(t *testing.T) {
-	inCluster(t, "after a conflict", 3, func(_ *testing.T, f *fixture) {
+	inCluster(t, "after a conflict", 3, func(t *testing.T, f *fixture) {
 		s := f.script("get a")
 		s.then = func(v *View) error {
 			if s.attempts == 1 {
@@ -168,7 +168,10 @@ func TestCommit_ReservedExpiryTime(t *testing.T) {
 		}
 		f.run(s)
 		f.wantResult(s, nil)
-		f.wantValues("1 -")
+		synctest.Wait()
+		if record, _ := f.Nodes["android"].Store.Get([]byte("a")); record.IsIntent() || string(record.Value) != "1" {
+			t.Errorf("the stored record is %+v, want an ordinary value", record)
+		}
 	})
 }
 
@@ -189,4 +192,67 @@ func TestReadEach_ManyKeys(t *testing.T) {
 			t.Errorf("got %v after %d keys with %d values, want %d keys with 4", err, visited, found, n)
 		}
 	})
+}
+
+// A guess does not count as a read. So a key that is only read needs two real reads, as if there had been no guess.
+func TestCommit_GuessedKeyIsReadTwice(t *testing.T) {
+	inCluster(t, "get", 3, func(t *testing.T, f *fixture) {
+		f.plain("set a 1")
+		var reads atomic.Int32
+		f.intercept(func(to string, op events.Op, r *events.Request) error {
+			if to == "mac" {
+				return errCut
+			}
+			if op == events.OpGet && string(r.Key) == "a" {
+				reads.Add(1)
+			}
+			return nil
+		})
+		s := f.script("get a, set b 1")
+		f.run(s)
+		f.wantResult(s, nil)
+		if n := reads.Load(); n < 2 {
+			t.Errorf("the key was read %d times, want twice", n)
+		}
+	})
+}
+
+// Two transactions that each read what the other writes could abort each other forever. So a key that is only read is
+// locked once it has changed, or after several conflicts on other keys.
+func TestCommit_LocksReadKeysAfterConflicts(t *testing.T) {
+	for write, conflicts := range map[string]int{"add a 1": 1, "add b 1": lockAllAfter} {
+		inCluster(t, write, 3, func(t *testing.T, f *fixture) {
+			f.plain("set a 1")
+			var locked atomic.Bool
+			f.intercept(func(_ string, _ events.Op, r *events.Request) error {
+				if string(r.Key) == "a" && r.Expires == events.IntentExpires {
+					locked.Store(true)
+				}
+				return nil
+			})
+
+			s := f.script("get a, set b 1")
+			s.then = func(*View) error {
+				if s.attempts <= conflicts {
+					f.plain(write)
+				}
+				return nil
+			}
+			f.run(s)
+			f.wantResult(s, nil)
+			if !locked.Load() {
+				t.Errorf("the key was not locked after %d conflicts", s.Conflicts)
+			}
+		})
+	}
+}
+
+// An entry outlives the answer that it was read from, whose buffer is reused.
+func TestNewEntry_CopiesTheValue(t *testing.T) {
+	buffer := []byte("value")
+	e := newEntry([]byte("a"), events.Answer{Status: events.StatusFound, Value: buffer})
+	clear(buffer)
+	if string(e.read.Value) != "value" || string(e.record.Value) != "value" {
+		t.Errorf("the entry has the values %q and %q", e.read.Value, e.record.Value)
+	}
 }

@@ -168,6 +168,8 @@ func describe(a events.Answer, err error) string {
 		return string(events.CodeOf(err))
 	case len(a.Value) > 0:
 		return string(a.Value)
+	case a.Status == events.StatusFound:
+		return "empty"
 	case a.Status == events.StatusStored:
 		return "ok"
 	}

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,6 +33,7 @@ func TestRun_Commits(t *testing.T) {
 		{"set a 1", "get a, set b 2", "1 ok", "1 2", nil},
 		{"set a 1", "del a, set b 2", "- ok", "- 2", nil},
 		{"set b 2", "del a, add b 1", "- 3", "- 3", nil},
+		{"", "del a, add a 1, add b 1", "- 1 1", "1 1", nil},
 		{"set a 1, set b 2", "rename a b", "ok", "- 1", nil},
 		{"set a 1", "rename a a", "ok", "1 -", nil},
 		{"set b 2", "rename a b", "-", "- 2", nil},
@@ -116,7 +119,10 @@ func TestRun_OutdatedLocalCopy(t *testing.T) {
 			})
 		}
 	}
+}
 
+// A wrong guess of the current value does not decide the outcome.
+func TestRun_WrongGuess(t *testing.T) {
 	inCluster(t, "only the outdated copy makes it fail", 3, func(_ *testing.T, f *fixture) {
 		f.missWrite("set a x", "set a 5")
 		s := f.script("add a 1")
@@ -127,6 +133,32 @@ func TestRun_OutdatedLocalCopy(t *testing.T) {
 		f.run(s)
 		f.wantResult(s, nil)
 		f.wantValues("6 -")
+	})
+
+	inCluster(t, "its error does not outlast a failed commit", 3, func(t *testing.T, f *fixture) {
+		f.missWrite("set b x", "set b 5")
+		reader, writer := f.script("add b 1, get a"), f.script("set a 1")
+		reader.then = func(v *View) error {
+			_, err := v.Outcome(0)
+			return err
+		}
+		writer.then = func(*View) error {
+			f.cut("mac", "android")
+			return nil
+		}
+		f.runAsGroup(f.script("get a"), reader, writer)
+		if reader.runResult == nil || errors.Is(reader.runResult, events.ErrNotNumber) {
+			t.Errorf("Run() = %v, want the error of the commit", reader.runResult)
+		}
+	})
+
+	inCluster(t, "the key's coordinator is outdated at level one", 3, func(_ *testing.T, f *fixture) {
+		f.missWrite("set l 1", "set l 5")
+		f.level = events.LevelOne
+		s := f.script("add l 1")
+		f.run(s)
+		f.wantResult(s, nil)
+		f.wantReplies(s, "6")
 	})
 
 	inCluster(t, "ReadFirst", 3, func(t *testing.T, f *fixture) {
@@ -177,7 +209,7 @@ func TestRun_FailsWithoutOwners(t *testing.T) {
 			s.ReadFirst = true
 			f.run(s)
 			if s.runResult == nil || errors.Is(s.runResult, events.ErrUnknown) || s.attempts > 0 {
-				t.Errorf("Run() = %v after %d attempts, want a definite error before the first", s.runResult, s.attempts)
+				t.Errorf("Run() = %v after %d attempts, want a definite error at once", s.runResult, s.attempts)
 			}
 		})
 	}
@@ -199,6 +231,24 @@ func TestRun_CommitsAtItsLevel(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A commit that was aborted has written nothing, so the transaction starts again.
+func TestRun_RetriesAfterAbort(t *testing.T) {
+	inCluster(t, "a lock is not confirmed", 3, func(_ *testing.T, f *fixture) {
+		f.coordinator.Proposer.Contended.Add([]byte("a")) // so that android, its coordinator, locks it first
+		var lost atomic.Bool
+		f.intercept(func(_ string, op events.Op, _ *events.Request) error {
+			if op == events.OpUpdate && !lost.Swap(true) {
+				return errReplyLost
+			}
+			return nil
+		})
+		s := f.script("add a 1, add b 1")
+		f.run(s)
+		f.wantResult(s, nil)
+		f.wantValues("1 1")
+	})
 }
 
 func TestRun_EndlessConflictsTimeOut(t *testing.T) {
@@ -228,16 +278,18 @@ func TestRun_WinsAgainstPlainWrites(t *testing.T) {
 		inCluster(t, list, 3, func(t *testing.T, f *fixture) {
 			s := f.script(list)
 			s.ReadFirst = true
+			var writes sync.WaitGroup
 			s.then = func(*View) error {
 				op, r := parse("add a 10")
-				f.byName["mac"].Do(op, r, 0, func(events.Answer, error) {})
+				writes.Add(1)
+				f.byName["mac"].Do(op, r, 0, func(events.Answer, error) { writes.Done() })
 				synctest.Wait()
 				return nil
 			}
 			f.run(s)
 			f.wantResult(s, nil)
 
-			f.Wait()
+			writes.Wait()
 			want := fmt.Sprint(20 + strings.Count(list, "add"))
 			if got := f.plain("get a"); got != want || s.Conflicts != 1 {
 				t.Errorf("a is %s after %d conflicts, want %s after one", got, s.Conflicts, want)
@@ -301,6 +353,14 @@ func TestRun_Expiry(t *testing.T) {
 			f.wantValues(tt.late)
 		})
 	}
+
+	inCluster(t, "it counts from the clock that is furthest ahead", 1, func(_ *testing.T, f *fixture) {
+		now := f.node.ExpiryNow()
+		f.node.Calendar.Follow(now, now.Add(500*time.Millisecond))
+		f.run(f.script("setex a 1"))
+		f.Advance(1400 * time.Millisecond)
+		f.wantValues("1 -")
+	})
 
 	atOneAndThreeCopies(t, "an expired value is absent", func(_ *testing.T, f *fixture) {
 		f.plain("setex a 5")
@@ -396,6 +456,20 @@ func TestRun_GroupSharesItsCommit(t *testing.T) {
 		f.wantValues("7 1")
 	})
 
+	atOneAndThreeCopies(t, "a conflict revives an abandoned member", func(_ *testing.T, f *fixture) {
+		first, second := f.script("add a 1"), f.script("get a, add b 1")
+		f.during(first, "set a 5")
+		second.then = func(*View) error {
+			if second.attempts == 1 {
+				return ErrAbandoned
+			}
+			return nil
+		}
+		f.runAsGroup(first, second)
+		f.wantResult(second, nil)
+		f.wantValues("6 1")
+	})
+
 	inCluster(t, "a failure reaches all members", 1, func(_ *testing.T, f *fixture) {
 		first, second, third := f.script("add a 1"), f.script("get a, fail"), f.script("get a")
 		third.then = func(*View) error {
@@ -407,7 +481,9 @@ func TestRun_GroupSharesItsCommit(t *testing.T) {
 		f.wantResult(second, errBody)
 		f.wantResult(third, events.ErrUnknown)
 	})
+}
 
+func TestRun_GroupIsSplitAtLimits(t *testing.T) {
 	atOneAndThreeCopies(t, "a member that is too large fails alone", func(_ *testing.T, f *fixture) {
 		first, large, last := f.script("add a 1"), f.script("add a 10"), f.script("add a 1")
 		large.then = func(v *View) error {

@@ -91,6 +91,20 @@ func TestWatch_Cases(t *testing.T) {
 		f.wantChanged(s, true)
 	})
 
+	atOneAndThreeCopies(t, "the value expires after the group's read", func(t *testing.T, f *fixture) {
+		f.plain("setex a 1")
+		slow, s := f.script("get a"), f.script("get a")
+		f.watch(s, "a")
+		slow.then = func(*View) error {
+			f.Advance(2 * time.Second)
+			return nil
+		}
+		f.runAsGroup(slow, s)
+		if !s.Changed {
+			t.Errorf("the transaction has run, and read %q", s.replies)
+		}
+	})
+
 	atOneAndThreeCopies(t, "a later member of the group does not watch", func(_ *testing.T, f *fixture) {
 		s := f.script("add b 1")
 		f.watch(s, "a")
@@ -98,7 +112,10 @@ func TestWatch_Cases(t *testing.T) {
 		f.runAsGroup(s, f.script("get a"))
 		f.wantChanged(s, true)
 	})
+}
 
+// A watch depends on writes by clients, and on whether those would have left a trace.
+func TestWatch_WithoutWrites(t *testing.T) {
 	inCluster(t, "the local copy is outdated", 3, func(_ *testing.T, f *fixture) {
 		f.missWrite("set a 1", "set a 2")
 		f.cut("linux")
@@ -198,7 +215,8 @@ func TestHasChanged_AsksTheCoordinator(t *testing.T) {
 			} else {
 				f.cut("mac", "android")
 			}
-			if changed, err := f.hasChanged(f.batch(), &s.Watches[0], entries["a"]); !changed || (err == nil) != reachable {
+			changed, err := f.hasChanged(f.batch(), &s.Watches[0], entries["a"])
+			if !changed || (err == nil) != reachable {
 				t.Errorf("reachable = %v: hasChanged() = %v, %v", reachable, changed, err)
 			}
 		})
