@@ -91,7 +91,11 @@ func (o *scriptedOwner) answer(t *testing.T, request mux.Request) (reply []byte,
 // withScriptedOwners returns a client of a real cluster whose TCP connections lead to scripted owners instead, and the
 // owners of the key "k" in their order.
 func withScriptedOwners(t *testing.T) (*client.Client, []*scriptedOwner) {
-	c := newClusterWithTCP(t, example(1, 3))
+	return withScriptedOwnersOf(t, example(1, 3))
+}
+
+func withScriptedOwnersOf(t *testing.T, layout events.Cluster) (*client.Client, []*scriptedOwner) {
+	c := newClusterWithTCP(t, layout)
 	cl := c.client()
 	c.awaitReady(cl)
 	m, err := placement.New(c.clusterMap)
@@ -204,6 +208,24 @@ func TestQuorumRead_Levels(t *testing.T) {
 			t.Errorf("level %s: got %q, want the outcome from a node", level, got)
 		}
 	}
+}
+
+// With every-match the owners are independent, so a majority that agrees may still lack the newest value.
+func TestQuorumRead_NotAtEveryMatch(t *testing.T) {
+	t.Parallel()
+	layout := example(1, events.EveryMatch)
+	for i, rule := range []string{"md5 % 2 == 1", "sha1 % 2 == 0", `prefix "k"`} { // all match "k"
+		layout.Nodes[i].Rule = rule
+	}
+	layout.Nodes = append(layout.Nodes, events.Member{Name: "rest", Rule: "otherwise"})
+	cl, owners := withScriptedOwnersOf(t, layout)
+	clock := events.NewClock(time.Now)
+	older := events.Answer{Status: events.StatusFound, Version: clock.Next(), Value: []byte("older")}
+	owners[0].record.Store(&older)
+	owners[1].record.Store(&older)
+	owners[2].record.Store(&events.Answer{Status: events.StatusFound, Version: clock.Next(), Value: []byte("newer")})
+
+	needs.Until(t, "the third owner is not asked", func() bool { return read(t, cl) != "older" })
 }
 
 // A witness that does not answer costs one repeated get. Another owner then takes its place.

@@ -28,7 +28,8 @@
 //
 // Some damage is indistinguishable from a crash, and is not detected: after a crash, missing last lines, a missing
 // last segment, or sectors of the last batch that read as unwritten. This affects only what was written since the last
-// start or clean stop.
+// start or clean stop. In a segment from which lines were already removed, a missing end is detected only if it is
+// longer than those lines.
 //
 // # Failures
 //
