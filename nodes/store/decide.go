@@ -169,7 +169,8 @@ func (c *committer) current(i int) (events.Record, error) {
 
 	// Damage hides the current record. The change gets a placeholder, so that it can store an intact record.
 	version := c.journal.Newest() // upper bound on the damaged record's version
-	if d := c.journal.corruption; d != nil {
+	// The floor bounds only what was lost before the start. A record that was damaged since then may be newer.
+	if d := c.journal.corruption; d != nil && errors.Is(err, d.why) {
 		version = d.floor
 	}
 	return events.Record{Key: change.Key, Version: version, Deleted: true, Corrupt: true}, nil
