@@ -109,6 +109,26 @@ func TestAtomic_PowerLoss(t *testing.T) {
 	}
 }
 
+// A transaction is loaded intact even if it is longer than what a start reads at once.
+func TestAtomic_Large(t *testing.T) {
+	m := newModelOn(t, storetest.NewDisk(), 16<<20)
+	var want []events.Record
+	var changes []events.Change
+	for _, key := range []string{"a", "b", "c", "d"} {
+		r := events.Record{Key: []byte(key), Value: bytes.Repeat([]byte(key), 400<<10), Version: m.Clock.Next()}
+		c := storetest.Write(r)
+		c.Atomic = true
+		want = append(want, r)
+		changes = append(changes, c)
+	}
+	must(m.Apply(changes...))
+
+	m.restartOn(m.disk.Killed())
+	for _, r := range want {
+		m.Want(r)
+	}
+}
+
 // Damage to the last line of an acknowledged transaction is reported. It does not silently undo the transaction.
 func TestAtomic_DamagedEnd(t *testing.T) {
 	m, killed, lines, _ := twoTransactions(t)
