@@ -114,8 +114,8 @@ func TestAtomic_Large(t *testing.T) {
 	m := newModelOn(t, storetest.NewDisk(), 16<<20)
 	var want []events.Record
 	var changes []events.Change
-	for _, key := range []string{"a", "b", "c", "d"} {
-		r := events.Record{Key: []byte(key), Value: bytes.Repeat([]byte(key), 400<<10), Version: m.Clock.Next()}
+	for i := range 500 { // values that are short enough to be cached
+		r := events.Record{Key: fmt.Append(nil, i), Value: fmt.Appendf(nil, "%03000d", i), Version: m.Clock.Next()}
 		c := storetest.Write(r)
 		c.Atomic = true
 		want = append(want, r)

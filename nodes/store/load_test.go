@@ -279,6 +279,8 @@ func TestLoad_Damage(t *testing.T) {
 		{"a copy of a later merge", layout{"a=1 seal", "as:3 merged:3:4 +b=2 seal", "c=3"}, "a? b? c=3"},
 		{"a header that covers nothing", layout{"a=1 seal", "merged:1:3 +b=2 seal", "c=3"}, "a? b? c=3"},
 		{"a copy as the last segment", layout{"a=1 seal", "as:1 a=1 seal"}, "a? b? c?"},
+		{"a damaged copy as the last segment", layout{"a=2 seal", "as:1 flip:b=1 a=2 seal"}, "a? b? c?"},
+		{"a last header that covers nothing", layout{"a=1 seal", "merged:1:3 +b=2 seal"}, "a? b? c?"},
 		{"a foreign end of a transaction", layout{"a=1 seal", "( +a=2 +b=2 as:1 )"}, "a? b? c?"},
 	} {
 		t.Run(c.name, c.check)
