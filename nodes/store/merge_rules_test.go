@@ -135,6 +135,28 @@ func TestMerge_DeleteDuringMergeStays(t *testing.T) {
 	})
 }
 
+// After a restart, a merged segment still tells which deletes may shadow its records.
+func TestMerge_DeleteAfterRestartStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := pauseMerge(t, layout{"a=1 bulk junk seal", ""}, "create")
+		m.finish()
+
+		d := m.disk.Killed()
+		j := open(t, "data", store.Options{FS: d, Now: m.Now, Sealed: 4096, Notify: m.count})
+		j.Forget(versionAt(5))
+		m.Store = j
+		must(m.Apply(storetest.Write(events.Record{Key: []byte("a"), Version: versionAt(2), Deleted: true})))
+		m.Advance(time.Hour)
+		m.Put("junk", strings.Repeat("v", 20_000))
+		m.Put("junk", "v")
+		synctest.Wait()
+		if n := m.merges.Load(); n != 2 {
+			t.Fatalf("got %d merges, want 2", n)
+		}
+		wantState(t, "after another restart", m.restarted(d.Killed()), "a-2")
+	})
+}
+
 // threeInputs are merged into one segment. Each of them that is lost or loaded again changes a key.
 var threeInputs = layout{"b=6 c=1 junk seal", "a=1 c=2 seal", "a!1 c=3 seal", ""}
 
