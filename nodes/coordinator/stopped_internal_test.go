@@ -37,6 +37,12 @@ func TestResolveLocally(t *testing.T) {
 		if !ok || string(r.Value) != tc.want || r.Deleted != (tc.want == "") || !r.Deleted && r.Expires != 5 {
 			t.Errorf("%s: unexpected result %+v, %v", name, r, ok)
 		}
+		if r.IsIntent() || r.Deleted && r.Expires != 0 {
+			t.Errorf("%s: %+v still has the expiry time of the intent", name, r)
+		}
+	}
+	if r, ok := ResolveLocally(record("b", this, intent.Pending, set("new")), nil); ok {
+		t.Errorf("an intent whose primary is on other nodes was resolved to %+v", r)
 	}
 	garbled := events.Record{Key: []byte("b"), Value: []byte("?"), Expires: events.IntentExpires}
 	if r, ok := ResolveLocally(garbled, map[string]events.Record{"b": garbled}); ok {
