@@ -1,7 +1,9 @@
 package coordinator_test
 
 import (
+	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -167,7 +169,8 @@ func TestWrite_AtMostOnce(t *testing.T) {
 		{"always a stale map", 3, refuse(events.ErrStaleMap), true, "stale-map", "v"},
 		{"always late", 1, refuse(events.ErrLate), true, "late", "v"},
 	} {
-		bothWays(t, fmt.Sprint(tt.name, "/", tt.copies), nodetest.Three(1, tt.copies), func(n *network, do requestFunc) {
+		name := fmt.Sprint(tt.name, "/", tt.copies)
+		bothWays(t, name, nodetest.Three(1, tt.copies), func(n *network, do requestFunc) {
 			n.set("v", "m1")
 			fault := tt.fault
 			if !tt.always {
@@ -185,7 +188,8 @@ func TestDo_CutoffFollowsTheTimeout(t *testing.T) {
 	inNetwork(t, "", oneCopy, func(n *network) {
 		n.inject(faults{"put": once(delay(200 * time.Millisecond))})
 		done := make(chan error, 1)
-		n.android().Do(events.OpPut, put("m1", "v"), 100*time.Millisecond, func(_ events.Answer, err error) { done <- err })
+		reply := func(_ events.Answer, err error) { done <- err }
+		n.android().Do(events.OpPut, put("m1", "v"), 100*time.Millisecond, reply)
 		n.check("outcome", string(events.CodeOf(<-done)), "late")
 		n.check("key", n.stored("m1"), "none")
 	})
@@ -244,7 +248,8 @@ func TestGuess(t *testing.T) {
 		inNetwork(t, name, threeCopies, func(n *network) {
 			n.run(events.OpPut, events.Request{Key: []byte("m1"), Value: []byte("v"), TTL: 100})
 			tt.prepare(n)
-			if a, ok := n.android().Guess([]byte("m1"), events.LevelQuorum); ok != tt.ok || ok && string(a.Value) != "v" {
+			a, ok := n.android().Guess([]byte("m1"), events.LevelQuorum)
+			if ok != tt.ok || ok && string(a.Value) != "v" {
 				n.t.Errorf("got %q, %t; want a guess: %t", a.Value, ok, tt.ok)
 			}
 		})
@@ -334,4 +339,105 @@ func TestGet_LevelAll(t *testing.T) {
 			n.check("get", do(events.OpGet, events.Request{Key: []byte("m1"), Level: events.LevelAll}), "new")
 		})
 	}
+}
+
+// A retry changes nothing for the gets of a pipeline: each sees the writes before it, and none that follows it.
+func TestBatch_GetsBesideRetries(t *testing.T) {
+	for step, commands := range map[string]string{
+		"get m1":    "get 1, put 1, get 1",
+		"delete m2": "delete 2, put 1, get 1, put 1",
+	} {
+		inNetwork(t, step, oneCopy, func(n *network) {
+			n.inject(faults{step: once(refuse(events.ErrStaleMap))})
+			n.runInOrder("m", commands, 1, (*pipeline).Submit)
+		})
+	}
+}
+
+// A node that has yet to adopt the map may do so between two writes. The retry of the first must not reverse them.
+func TestBatch_KeepsOrderWhileOwnerIsBehind(t *testing.T) {
+	inNetwork(t, "", oneCopy, func(n *network) {
+		next, _ := placement.New(nodetest.Three(2, 1))
+		adopt := func(name string) {
+			if err := n.Nodes[name].AdoptMap(next, []*placement.Map{n.Map}); err != nil {
+				n.t.Error(err)
+			}
+		}
+		adopt("android")
+		n.inject(faults{"put m1": once(func(m *message) {
+			adopt("mac")
+			refuse(events.ErrStaleMap)(m)
+		})})
+		n.runInOrder("m", "put 1, delete 1", 1, (*pipeline).Submit)
+	})
+}
+
+// The get of a moving key takes further rounds, so even a write on the same node waits for its outcome.
+func TestBatch_WriteWaitsForGetOfMovingKey(t *testing.T) {
+	inNetwork(t, "", oneCopy, func(n *network) {
+		n.set("old", "l1")
+		n.Change(nodetest.Swapped(2))
+		n.start()
+		waited := false
+		b := n.byName["mac"].NewBatch(func() { waited = true }, func() {})
+		b.Submit(events.OpGet, put("l1", ""))
+		b.Submit(events.OpPut, put("l1", "new"))
+		b.Wait()
+		if !waited {
+			n.t.Error("the put has not waited for the get")
+		}
+	})
+}
+
+// A first write, which the batch holds back, is sent once, whatever kind of item follows it.
+func TestBatch_HeldBackWriteIsSentOnce(t *testing.T) {
+	inNetwork(t, "", threeCopies, func(n *network) {
+		b := n.batch()
+		b.Submit(events.OpUpdate, update(events.UpdateAppend, "m1", "+"))
+		b.Refuse(events.OpPut, events.ErrBadRequest)
+		n.check("outcomes", outcomes(b), "stored mac, bad-request")
+		n.check("key", n.stored("m1"), "+")
+	})
+}
+
+// A request whose only owner is down, or whose node is not in the map, fails without being sent.
+func TestOwnerIsGone(t *testing.T) {
+	bothWays(t, "down", oneCopy, func(n *network, do requestFunc) {
+		n.Advance(time.Second)
+		n.Nodes["android"].Members().Unanswered("mac", n.Now(), n.Now())
+		for _, op := range []events.Op{events.OpGet, events.OpPut} {
+			n.check(string(op), do(op, put("m1", "")), string(events.ErrOwnerOffline))
+		}
+		n.check("steps", n.sent(), "")
+	})
+	inNetwork(t, "not in the map", oneCopy, func(n *network) {
+		b := n.batch()
+		b.Await("windows", events.OpPut, 1, func(func(error)) { n.t.Error("the message was sent") })
+		b.Wait()
+		n.check("error", string(events.CodeOf(b.Failure(0))), string(events.ErrOwnerOffline))
+	})
+}
+
+// A write that waits for the budget of its node fails when the coordinator closes.
+func TestBatch_ClosesWhileWaitingForBudget(t *testing.T) {
+	inNetwork(t, "", oneCopy, func(n *network) {
+		ctx, cancel := context.WithTimeout(n.t.Context(), time.Second)
+		defer cancel()
+		n.android().Context = ctx
+		b := n.batch()
+		b.Await("mac", events.OpPut, math.MaxInt32, func(func(error)) { n.t.Error("the message was sent") })
+		b.Wait()
+		n.check("error", string(events.CodeOf(b.Failure(0))), string(events.ErrOwnerOffline))
+	})
+}
+
+// A node that has just refused a connection may be back, so Unreachable tries it.
+func TestUnreachable_TriesRefusingNode(t *testing.T) {
+	inNetwork(t, "", oneCopy, func(n *network) {
+		members := n.Nodes["android"].Members()
+		members.Gone("mac", n.Now(), n.Now())
+		if !members.Refuses("mac", n.Now()) || n.android().Unreachable("mac") {
+			n.t.Error("want mac to be refusing, and reachable again")
+		}
+	})
 }

@@ -135,7 +135,8 @@ func TestBatch_KeepsOrder(t *testing.T) {
 		{3, "m", "get", byMap},
 		{3, "m", "put append delete read", byMap},
 	} {
-		inNetwork(t, fmt.Sprint(tt.copies, "/", tt.prefix, "/", tt.slow), nodetest.Three(1, tt.copies), func(n *network) {
+		name := fmt.Sprint(tt.copies, "/", tt.prefix, "/", tt.slow)
+		inNetwork(t, name, nodetest.Three(1, tt.copies), func(n *network) {
 			slow, f := delay(time.Millisecond), faults{}
 			for kind := range strings.FieldsSeq(tt.slow) {
 				f[kind] = slow
@@ -219,12 +220,12 @@ func TestBatch_LocalRenameAndListing(t *testing.T) {
 		p := n.pipeline()
 		p.SubmitLocal(events.OpPut, []events.Request{put("a1", "v")})
 		p.SubmitLocal(events.OpUpdate, []events.Request{rename("a1", "a2", "")})
-		p.SubmitLocal(events.OpGet, []events.Request{put("a2", "")})
+		p.SubmitLocal(events.OpGet, []events.Request{put("a1", ""), put("a2", "")})
 		p.SubmitLocal(events.OpKeys, []events.Request{{}})
-		if a, err := p.LocalAnswers(2, 1); err != nil || string(a[0].Value) != "v" {
-			n.t.Errorf("the get returned %+v, %v; want v", a, err)
+		if a, err := p.LocalAnswers(2, 2); err != nil || len(a[0].Value) > 0 || string(a[1].Value) != "v" {
+			n.t.Errorf("the gets returned %+v, %v; want nothing and v", a, err)
 		}
-		n.check("first key", string(p.Answers(3)[0].Key), "a2")
+		n.check("first key", string(p.Answers(4)[0].Key), "a2")
 	})
 }
 
@@ -304,9 +305,9 @@ func TestBatch_RetriedGetsNeverGoBack(t *testing.T) {
 		for _, head := range []bool{false, true} {
 			inNetwork(t, fmt.Sprint(name, "/", head), oneCopy, func(n *network) {
 				n.run(events.OpPut, events.Request{Key: []byte("m1"), Value: []byte("old"), TTL: 100})
-				n.inject(faults{"get": once(refuse(events.ErrStaleMap))})
+				n.inject(faults{"delete": once(refuse(events.ErrStaleMap)), "get": once(refuse(events.ErrStaleMap))})
 				p := n.pipeline()
-				p.Submit(events.OpGet, put("m0", "")) // the next get is retried together with this one
+				p.Submit(events.OpDelete, put("m0", "")) // the next get is retried together with this one
 				p.Submit(events.OpGet, events.Request{Key: []byte("m1"), Head: head})
 				p.Submit(events.OpPut, put("m2", "v")) // ends the message that is refused
 				p.Submit(events.OpGet, put("m1", ""))
@@ -352,8 +353,7 @@ func TestBatch_ResendsOnlyLateWrites(t *testing.T) {
 // A long message normally gets a later cutoff. It must not if the message before it is certain to be refused.
 func TestBatch_LongWriteStaysBehindLateOne(t *testing.T) {
 	inNetwork(t, "", oneCopy, func(n *network) {
-		android := n.Nodes["android"]
-		android.Members().Link("mac").Clock.Set(0, android.Cutoffs.Now())
+		n.Nodes["android"].Members().Link("mac").Clock = cutoff.Remote{}
 		long := strings.Repeat("x", link.LongMessage)
 		b := n.batch()
 		b.Submit(events.OpPut, put("m1", "v"))

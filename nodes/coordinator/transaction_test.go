@@ -227,7 +227,7 @@ func TestCommit_OthersInterfere(t *testing.T) {
 
 // Keys that are absent, or that are only read, cannot prove that another node has not committed the transaction.
 func TestStaged_NoProofOfAbort(t *testing.T) {
-	inNetwork(t, "", threeCopies, func(n *network) {
+	inNetwork(t, "read", threeCopies, func(n *network) {
 		n.set("old", "l1")
 		read := n.change(events.UpdateRead, "l1", "")
 		read.Lock = true
@@ -239,6 +239,16 @@ func TestStaged_NoProofOfAbort(t *testing.T) {
 		deliver(m)
 		c.want(events.ErrUnknown)
 		n.check("keys", n.stored("l1", "m1"), "old new")
+	})
+
+	// The tombstone of a committed delete may have been purged, so even a key that is still absent proves nothing.
+	inNetwork(t, "absent", threeCopies, func(n *network) {
+		changes := []coordinator.Change{
+			n.change(events.UpdateSet, "l1", "new"),
+			n.change(events.UpdateSet, "m1", "new"),
+		}
+		n.inject(faults{"lock": lose})
+		n.begin(changes, events.LevelQuorum).want(events.ErrUnknown)
 	})
 }
 
@@ -313,6 +323,29 @@ func TestCommit_FailsWithoutEffect(t *testing.T) {
 	}
 }
 
+// The primary's intent grows when it records the commit. A transaction whose intent would not fit then locks nothing.
+func TestCommit_LongestPrimary(t *testing.T) {
+	const growth = len(intent.Committed) - len(intent.Pending)
+	for spare, want := range map[int]error{growth: nil, growth - 1: events.ErrTooLarge} {
+		inNetwork(t, fmt.Sprint(spare), threeCopies, func(n *network) {
+			changes := n.changes(intent.Pending)
+			primary := &changes[1].Write
+			primary.Value = make([]byte, events.MaxValue-1000)
+			overhead := 0
+			n.inject(faults{"lock l1": func(m *message) {
+				overhead = len(m.reqs[0].Value) - len(primary.Value)
+				refuse(events.ErrRefused)(m)
+			}})
+			n.begin(changes, events.LevelQuorum).want(events.ErrRefused)
+
+			n.inject(nil)
+			primary.Value = make([]byte, events.MaxValue-overhead-spare)
+			n.begin(changes, events.LevelQuorum).want(want)
+			n.check("m1", n.stored("m1"), map[bool]string{true: "new", false: "old"}[want == nil])
+		})
+	}
+}
+
 // A lock needs at least a quorum. One that may race with a fence expires within 30 s, however long the timeout is.
 func TestCommit_LevelAndCutoffOfLocks(t *testing.T) {
 	for level, want := range map[events.Level]events.Level{
@@ -321,6 +354,7 @@ func TestCommit_LevelAndCutoffOfLocks(t *testing.T) {
 	} {
 		inNetwork(t, string(level), threeCopies, func(n *network) {
 			n.timeout = time.Minute
+			n.reliable = level == events.LevelAll // a guest would reach only a quorum
 			n.start()
 			changes := n.changes(intent.Staged)
 			n.inject(faults{"lock m1": hold})
@@ -405,15 +439,18 @@ func TestCommit_ManyKeys(t *testing.T) {
 
 // A guest that gets no answer to its lock may count the key as locked only if it finds its own intent there.
 func TestCommit_GuestGetsNoAnswer(t *testing.T) {
+	write := func(n *network) { n.set("other", "m1") }
+	lock := func(n *network) { n.plant("m1", n.Nodes["mac"].Clock.Next(), intent.Pending) }
 	for name, tt := range map[string]struct {
 		offer     func(*message)
-		overwrite bool
+		meanwhile func(*network)
 		err       error
 		want      string
 	}{
-		"the lock was stored":         {offer: loseReply, want: "new new"},
-		"the lock was lost":           {offer: lose, want: "new new"},
-		"another client took the key": {lose, true, coordinator.ErrAborted, "old other"},
+		"the lock was stored":   {loseReply, func(*network) {}, nil, "new new"},
+		"the lock was lost":     {lose, func(*network) {}, nil, "new new"},
+		"another client wrote":  {lose, write, coordinator.ErrAborted, "old other"},
+		"another client locked": {lose, lock, coordinator.ErrAborted, "old pending"},
 	} {
 		inNetwork(t, name, threeCopies, func(n *network) {
 			n.reliable = true
@@ -423,9 +460,7 @@ func TestCommit_GuestGetsNoAnswer(t *testing.T) {
 			n.inject(faults{"accept m1": once(tt.offer), "lock m1": hold})
 			c := n.begin(changes, events.LevelQuorum)
 			m := n.next()
-			if tt.overwrite {
-				n.set("other", "m1")
-			}
+			tt.meanwhile(n)
 			deliver(m)
 			c.want(tt.err)
 			n.check("keys", n.stored("l1", "m1"), tt.want)
