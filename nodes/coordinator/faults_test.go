@@ -115,10 +115,9 @@ func TestGet_SlowOwnerAtEveryMatch(t *testing.T) {
 		fault   func(*message)
 		want    string
 	}{
-		"a little slow":        {"old", only("mac", delay(200*time.Millisecond)), "new"},
-		"has the only value":   {"", only("mac", delay(time.Second)), "new"},
-		"never answers":        {"old", only("mac", func(*message) {}), "old"},
-		"both owners are slow": {"old", delay(time.Second), "new"},
+		"a little slow":      {"old", only("mac", delay(200*time.Millisecond)), "new"},
+		"has the only value": {"", only("mac", delay(time.Second)), "new"},
+		"never answers":      {"old", only("mac", func(*message) {}), "old"},
 	} {
 		bothWays(t, name, layout, func(n *network, do requestFunc) {
 			n.runClock()

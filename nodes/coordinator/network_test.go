@@ -76,6 +76,12 @@ func (n *network) runClock() {
 	n.t.Cleanup(running.Wait)
 }
 
+// allowGuests lets android propose writes itself.
+func (n *network) allowGuests() {
+	n.reliable = true
+	n.want(n.t, "android", events.OpPut, put("a1", "v"), "stored") // an offer needs the tickets of the owners
+}
+
 func (n *network) android() *coordinator.Coordinator { return n.byName["android"] }
 
 func (n *network) batch() *coordinator.Batch { return n.android().NewBatch(func() {}, func() {}) }

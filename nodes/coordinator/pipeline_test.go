@@ -384,8 +384,7 @@ func TestBatch_Cutoff(t *testing.T) {
 // A single write that the node proposes as a guest is applied once, and is not forwarded if it may have been applied.
 func TestBatch_LoneWrite(t *testing.T) {
 	inNetwork(t, "", threeCopies, func(n *network) {
-		n.reliable = true
-		n.want(n.t, "android", events.OpPut, put("a1", "v"), "stored") // an offer needs the tickets of the owners
+		n.allowGuests()
 		p := n.pipeline()
 		for _, sum := range []string{"1", "2", "3"} {
 			n.inject(nil)

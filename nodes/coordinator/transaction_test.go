@@ -243,10 +243,9 @@ func TestStaged_NoProofOfAbort(t *testing.T) {
 
 	// The tombstone of a committed delete may have been purged, so even a key that is still absent proves nothing.
 	inNetwork(t, "absent", threeCopies, func(n *network) {
-		changes := []coordinator.Change{
-			n.change(events.UpdateSet, "l1", "new"),
-			n.change(events.UpdateSet, "m1", "new"),
-		}
+		read := n.change(events.UpdateRead, "l1", "")
+		read.Lock = true
+		changes := []coordinator.Change{read, n.change(events.UpdateSet, "m1", "new")}
 		n.inject(faults{"lock": lose})
 		n.begin(changes, events.LevelQuorum).want(events.ErrUnknown)
 	})
@@ -348,20 +347,27 @@ func TestCommit_LongestPrimary(t *testing.T) {
 
 // A lock needs at least a quorum. One that may race with a fence expires within 30 s, however long the timeout is.
 func TestCommit_LevelAndCutoffOfLocks(t *testing.T) {
-	for level, want := range map[events.Level]events.Level{
-		events.LevelOne: events.LevelQuorum,
-		events.LevelAll: events.LevelAll,
+	for _, tt := range []struct {
+		state       intent.State
+		level, want events.Level
+	}{
+		{intent.Pending, events.LevelOne, events.LevelQuorum},
+		{intent.Pending, events.LevelAll, events.LevelAll},
+		{intent.Staged, events.LevelAll, events.LevelAll},
 	} {
-		inNetwork(t, string(level), threeCopies, func(n *network) {
+		inNetwork(t, fmt.Sprint(tt.state, "/", tt.level), threeCopies, func(n *network) {
 			n.timeout = time.Minute
-			n.reliable = level == events.LevelAll // a guest would reach only a quorum
 			n.start()
-			changes := n.changes(intent.Staged)
+			n.allowGuests() // which would reach only a quorum
+			changes := n.changes(tt.state)
+			time.Sleep(time.Second) // until the keys are cold
 			n.inject(faults{"lock m1": hold})
-			c := n.begin(changes, level)
+			c := n.begin(changes, tt.level)
+
 			m := n.next()
-			n.check("level", string(m.reqs[0].Level), string(want))
-			if left := n.Nodes["mac"].Cutoffs.Until(m.reqs[0].Cutoff); left > 30*time.Second {
+			n.check("level", string(m.reqs[0].Level), string(tt.want))
+			left := n.Nodes["mac"].Cutoffs.Until(m.reqs[0].Cutoff)
+			if tt.state.LocksAtOnce() && left > 30*time.Second {
 				n.t.Errorf("the lock is valid for %v", left)
 			}
 			deliver(m)
@@ -453,8 +459,7 @@ func TestCommit_GuestGetsNoAnswer(t *testing.T) {
 		"another client locked": {lose, lock, coordinator.ErrAborted, "old pending"},
 	} {
 		inNetwork(t, name, threeCopies, func(n *network) {
-			n.reliable = true
-			n.want(n.t, "android", events.OpPut, put("a1", "v"), "stored") // an offer needs the tickets of the owners
+			n.allowGuests()
 			changes := n.changes(intent.Staged)
 			time.Sleep(time.Second) // until the keys are cold
 			n.inject(faults{"accept m1": once(tt.offer), "lock m1": hold})
