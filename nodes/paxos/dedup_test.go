@@ -22,6 +22,7 @@ func TestDedupCache_ResendAfterEviction(t *testing.T) {
 			complete([]events.Answer{{Node: "linux", Status: events.StatusStored}})
 		}
 
+		now = now.Add(time.Hour) // the generation is older than its writes
 		write("first")
 		for _, id := range []string{"second", "third"}[:evictions] {
 			cache.young.bytes += maxGenerationBytes
