@@ -58,7 +58,7 @@ func (s *store) caveat(op bench.Op) string {
 }
 
 // open connects to the store that an argument of the form NAME/COPIES=ADDRESS names. For dht-init, ADDRESS is the path
-// of a cluster file. The connection lasts until the program exits.
+// of a cluster file. A suffix of NAME, after a colon, tells builds apart. The connection lasts until the program exits.
 func open(ctx context.Context, arg string) (s *store, err error) {
 	what, addr, _ := strings.Cut(arg, "=")
 	name, copies, _ := strings.Cut(what, "/")
@@ -67,12 +67,12 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 		return nil, errors.New("use 1 or 3 copies, as in dht/3=127.0.0.1:4222")
 	}
 
-	switch name {
+	switch kind, _, _ := strings.Cut(name, ":"); kind {
 	case "dht":
 		var c bench.Cluster
 		c.Client, err = client.Connect(client.Options{Servers: []string{"nats://" + addr}})
 		s.Store = c
-	case "dht-init", "dht-slack": // the latter has the timer slack of the systemd units
+	case "dht-init":
 		var c bench.Cluster
 		c.Client, err = connectSecured(addr)
 		s.Store = c
@@ -88,7 +88,7 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 	case "valkey":
 		s.Store, err = bench.NewRedis(ctx, addr, timeout)
 	default:
-		err = errors.New("unknown store: use dht, dht-init, dht-slack, dht-redis, jetstream, jetstream-sync, etcd or valkey")
+		err = errors.New("unknown store: use dht, dht-init, dht-redis, jetstream, jetstream-sync, etcd or valkey")
 	}
 
 	if err == nil && *txn && s.commit == nil {

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package timerslack
+
+import "errors"
+
+func relax() error { return errors.ErrUnsupported }
