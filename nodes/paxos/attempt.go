@@ -2,8 +2,10 @@ package paxos
 
 import (
 	"fmt"
+	"time"
 
 	"dht/events"
+	"dht/nodes/placement"
 	"dht/nodes/replica"
 )
 
@@ -22,30 +24,48 @@ type attempt struct {
 	replacesIntent bool
 }
 
-// evaluate applies the requests in order to the record base, for ballot b, and leaves the result in p.current. It
+// evaluator applies requests to records, under one map and at one time.
+type evaluator struct {
+	node *replica.Node
+	m    *placement.Map
+	now  time.Time // on the expiry clock
+}
+
+func (c *Proposer) newEvaluator(m *placement.Map) evaluator {
+	return evaluator{node: c.Node, m: m, now: c.Node.ExpiryNow()}
+}
+
+// evaluate applies the requests to the record base, for ballot b, and leaves the result in p.current. It reports
+// whether they change the record.
+func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool) {
+	p.current = attempt{
+		record:      base,
+		answers:     make([]events.Answer, len(p.requests)),
+		clientWrite: p.register.lastClientWrite.of(&base),
+	}
+	e := p.proposer.newEvaluator(p.m)
+	return e.evaluate(&p.current, p.requests, b)
+}
+
+// evaluate applies the requests in order to the record in result, for ballot b, and sets their answers there. It
 // reports whether they change the record.
 //
 // Each write gets a version of its own, so that a later request can tell it from the one before. Three writes get b-3,
 // b-2 and b-1. Only the last is stored, and its version then becomes b.
-func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool) {
-	now := p.node.ExpiryNow()
-	result := attempt{
-		record:      base,
-		answers:     make([]events.Answer, len(p.requests)),
-		clientWrite: p.register.lastClientWrite.of(&base),
-		cause:       events.CauseCopy,
-	}
+func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Version) (changes bool) {
+	base := result.record
+	result.cause = events.CauseCopy
 
-	for i, q := range p.requests {
-		if err := p.checkValid(&q.Request); err != nil {
-			result.answers[i] = p.node.Refuse(err)
+	for i, q := range requests {
+		if err := e.checkValid(&q.Request); err != nil {
+			result.answers[i] = e.node.Refuse(err)
 			continue
 		}
 
-		next, a, err := replica.Evaluate(q.op, &q.Request, result.record, b.Earlier(len(p.requests)-i), now)
+		next, a, err := replica.Evaluate(q.op, &q.Request, result.record, b.Earlier(len(requests)-i), e.now)
 		if err != nil {
 			bytes := a.Bytes // a read whose value exceeds its limit reports the size
-			a = p.node.Refuse(err)
+			a = e.node.Refuse(err)
 			a.Bytes = bytes
 		}
 
@@ -74,23 +94,34 @@ func (p *proposal) evaluate(base events.Record, b events.Version) (changes bool)
 	}
 
 	// A value that is absent or has expired is stored as a tombstone.
-	if !result.record.Live(now) {
+	if !result.record.Live(e.now) {
 		result.record = events.Record{Version: result.record.Version, Deleted: true}
 	}
 	result.replacesIntent = changes && base.IsIntent()
-	p.current = result
 	if changes {
-		p.current.stamp(b)
+		result.stamp(b)
 	}
 	return changes
 }
 
 // checkValid returns an error if a request may no longer be executed.
-func (p *proposal) checkValid(q *events.Request) error {
-	if IsLockOfAnotherMap(q, p.m) {
+func (e *evaluator) checkValid(q *events.Request) error {
+	if IsLockOfAnotherMap(q, e.m) {
 		return fmt.Errorf("%w: it has changed since the transaction began", events.ErrStaleMap)
 	}
-	return p.node.CheckCutoff(q.Cutoff)
+	return e.node.CheckCutoff(q.Cutoff)
+}
+
+// fillAccept sets the fields of an accept that carry the attempt. last is the last of its requests.
+func (a *attempt) fillAccept(r *events.Request, last *Request) {
+	r.Value = a.record.Value
+	r.Version = a.record.Version
+	r.Written = a.record.Written
+	r.Expires = a.record.Expires
+	r.Deleted = a.record.Deleted
+	r.ID = last.Request.ID
+	r.Cause = a.cause
+	r.Author = a.author
 }
 
 // stamp gives the record version v, and updates the answers that name its former version.

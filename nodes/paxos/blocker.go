@@ -116,8 +116,5 @@ func (reg *register) resume() {
 	}
 
 	reg.blocker.paused = false
-	reg.proposer.After(0, func() { // the caller is the store, which must not wait
-		reg.mu.Lock()
-		reg.unlockAndRun()
-	})
+	reg.proposer.After(0, reg.run) // the caller is the store, which must not wait
 }

@@ -50,9 +50,13 @@ func (p *proposal) handleOfferAnswer(msg *phaseMessage, answer *events.Answer) {
 func (p *proposal) confirmsOffer(answer *events.Answer) bool {
 	q := &p.message.request
 	record := answer.Record()
-	promised := answer.Status == events.StatusFound || answer.Status == events.StatusDeleted ||
-		answer.Status == events.StatusAbsent
+	promised := isPromise(answer)
 	return promised && answer.Node != p.node.Name && replica.OfferCovers(q, &record) && p.node.Cutoffs.Allows(q.Cutoff)
+}
+
+// isPromise reports whether an owner has promised the ballot in its answer to a prepare.
+func isPromise(a *events.Answer) bool {
+	return a.Status == events.StatusFound || a.Status == events.StatusDeleted || a.Status == events.StatusAbsent
 }
 
 // confirmOffer continues with an ordinary accept phase, in which the answers to the offer count.

@@ -38,6 +38,7 @@ type message struct {
 	events.Request
 	op    events.Op
 	to    string
+	count int // of the requests in the message, of which this is the first
 	round int // numbers the ballots since the rule was set, from 1; 0 if the request has none
 }
 
@@ -91,7 +92,7 @@ func (w wire) Reliable() bool { return !w.lossy.Load() }
 
 func (w wire) Send(op events.Op, reqs []events.Request, done func([]events.Answer, error)) {
 	reqs = slices.Clone(reqs)
-	f := w.fateOf(message{Request: reqs[0], op: op, to: w.to})
+	f := w.fateOf(message{Request: reqs[0], op: op, to: w.to, count: len(reqs)})
 	reply := func(answers []events.Answer) {
 		answers = slices.Clone(answers)
 		time.AfterFunc(f.answerDelay, func() {

@@ -18,6 +18,13 @@ type preparedBallot struct {
 	mapID      events.MapID
 }
 
+// takePrepared returns and clears the prepared ballot, which serves one proposal at most. The caller holds mu.
+func (reg *register) takePrepared() preparedBallot {
+	last := reg.prepared
+	reg.prepared = preparedBallot{}
+	return last
+}
+
 // tryPreparedBallot begins the proposal with the accept phase if that is possible, and reports whether it did.
 func (p *proposal) tryPreparedBallot(last *preparedBallot) bool {
 	if !p.canSkipPrepare(last) {
