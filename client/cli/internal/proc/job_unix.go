@@ -60,9 +60,15 @@ type Job struct {
 
 // StartJob starts cmd. The caller must close the job. For marker, see [Tree].
 //
-// A process can run only one job in its life, for two reasons. StartJob may ignore SIGTTOU, and a later job would
-// inherit that. And waiting for the job may reap any child of the process.
+// A process can run only one job at a time, and start no other child meanwhile, because waiting for the job may reap
+// any child of the process.
 func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
+	// An earlier job has made this process ignore SIGTTOU. A child inherits that, but not a handler.
+	if signal.Ignored(syscall.SIGTTOU) {
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU)
+		defer signal.Ignore(syscall.SIGTTOU)
+	}
+
 	tree := newTree(marker)
 	cmd.SysProcAttr = newProcessGroup()
 	if err := cmd.Start(); err != nil {

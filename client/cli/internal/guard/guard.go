@@ -1,4 +1,10 @@
-package lockcmd
+// Package guard stops a command whose supervisor can no longer do so.
+//
+// The holder is the process that supervises the user's command: dht lock, or dht run --restart. The command must not
+// outlive it, or its lock, but a holder that is killed or suspended cannot stop anything. So the holder starts a second
+// process, the guard, and sends it deadlines through a pipe. The guard stops the command when a deadline passes or the
+// pipe closes.
+package guard
 
 import (
 	"context"
@@ -19,42 +25,43 @@ import (
 	"dht/events/util/uptime"
 )
 
-// The holder is the dht lock process that holds a lock and runs the user's command. The command must not outlive the
-// lock, but a holder that is killed or suspended cannot stop it. So the holder starts a second process, the guard, and
-// keeps sending it later deadlines through a pipe. The guard stops the command when a deadline passes or the pipe
-// closes.
-
 const guardCommand = "lock-guard"
 
-// order tells the guard when to stop the command, unless another order arrives first. Tree is the command's processes.
-// Terminate and Kill are the times for SIGTERM and SIGKILL. Terminate is forever if the holder sends SIGTERM itself.
-type order struct {
-	Tree            proc.Tree
+// Order tells the guard when to stop the command, unless another order arrives first.
+type Order struct {
+	Tree proc.Tree // the command's processes
+	// Terminate and Kill are the times for SIGTERM and SIGKILL. Terminate is [app.Forever] if the holder sends SIGTERM
+	// itself. Otherwise the guard also sends it as soon as the holder is gone.
 	Terminate, Kill time.Duration
+	// Grace, if it is set, brings Kill forward to that long after the holder is gone.
+	Grace time.Duration
 }
 
-// guard is the holder's end of the process that stops the command if the holder is killed or suspended.
-type guard struct {
+// Never is a time for an [Order] that is not reached.
+const Never = app.Forever - 1
+
+// Guard is the holder's end of the process that stops the command if the holder is killed or suspended.
+type Guard struct {
 	cmd    *exec.Cmd // nil on Windows, where the system kills the command with the holder
 	orders io.WriteCloser
 	exited chan struct{}
-	// ready is a time on the holder's clock at which the guard's clock was already running. send subtracts it from each
+	// ready is a time on the holder's clock at which the guard's clock was already running. Send subtracts it from each
 	// deadline, to get a time on the guard's clock. That time may be slightly early, but never late, and a delay in the
 	// pipe cannot postpone it.
 	ready time.Duration
 }
 
-// startGuard returns when the guard is running. The caller must close it.
-func startGuard(clock uptime.Clock) (*guard, error) {
+// Start returns when the guard is running. The caller must close it.
+func Start(clock uptime.Clock) (*Guard, error) {
 	if runtime.GOOS == "windows" {
-		return &guard{}, nil
+		return &Guard{}, nil
 	}
 
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
-	g := &guard{cmd: exec.Command(self, guardCommand), exited: make(chan struct{})}
+	g := &Guard{cmd: exec.Command(self, guardCommand), exited: make(chan struct{})}
 	g.cmd.Args[0] = "dht"
 	proc.Detach(g.cmd)
 
@@ -79,18 +86,18 @@ func startGuard(clock uptime.Clock) (*guard, error) {
 	}()
 
 	if err != nil {
-		g.close()
+		g.Close()
 		return nil, err
 	}
 	return g, nil
 }
 
-// send passes an order with deadlines on the holder's clock. If that fails, the earlier deadlines stay in force.
-func (g *guard) send(o order) {
+// Send passes an order with deadlines on the holder's clock. If that fails, the earlier deadlines stay in force.
+func (g *Guard) Send(o Order) {
 	if g.cmd == nil {
 		return
 	}
-	if o.Terminate != forever {
+	if o.Terminate != app.Forever {
 		o.Terminate -= g.ready
 	}
 	o.Kill -= g.ready
@@ -100,18 +107,22 @@ func (g *guard) send(o order) {
 	_ = json.NewEncoder(g.orders).Encode(o)
 }
 
-func (g *guard) close() {
+// Exited is closed when the guard has exited. On Windows it never is.
+func (g *Guard) Exited() <-chan struct{} { return g.exited }
+
+// Close ends the guard, and leaves the command running.
+func (g *Guard) Close() {
 	if g.cmd != nil {
 		_ = g.cmd.Process.Kill()
 		<-g.exited
 	}
 }
 
-// Guard returns the hidden command that dht lock runs as its guard. It reads orders from stdin.
-func Guard(a *app.App) *cobra.Command {
+// Command returns the hidden command that a holder runs as its guard. It reads orders from stdin.
+func Command(a *app.App) *cobra.Command {
 	return &cobra.Command{
 		Use:    guardCommand,
-		Short:  "Run a helper process of dht lock",
+		Short:  "Run a helper process of dht lock or dht run",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -122,11 +133,11 @@ func Guard(a *app.App) *cobra.Command {
 			}
 
 			ctx, cancel := context.WithCancel(context.WithoutCancel(cmd.Context()))
-			orders := make(chan order)
+			orders := make(chan Order)
 			go func() {
 				defer close(orders)
 				in := json.NewDecoder(app.CancelableReader(ctx, a.OpenStdin))
-				for o := (order{}); in.Decode(&o) == nil; o = (order{}) {
+				for o := (Order{}); in.Decode(&o) == nil; o = (Order{}) {
 					orders <- o
 				}
 			}()
@@ -141,7 +152,7 @@ func Guard(a *app.App) *cobra.Command {
 }
 
 // enforce stops the command when the latest order is due, or when orders is closed because the holder is gone.
-func enforce(clock uptime.Clock, orders <-chan order) {
+func enforce(clock uptime.Clock, orders <-chan Order) {
 	current, open := <-orders
 	if !open {
 		return
@@ -149,7 +160,7 @@ func enforce(clock uptime.Clock, orders <-chan order) {
 
 	tree := current.Tree
 	for open && clock.Elapsed() < min(current.Terminate, current.Kill) {
-		var next order
+		var next Order
 		select {
 		case next, open = <-orders:
 			if open {
@@ -158,12 +169,15 @@ func enforce(clock uptime.Clock, orders <-chan order) {
 				// Record the command's current processes, so that they are still found after their parents have exited.
 				tree.Track()
 			}
-		case <-time.After(until(clock, min(current.Terminate, current.Kill))):
+		case <-time.After(Until(clock, min(current.Terminate, current.Kill))):
 		}
 	}
 
-	if current.Terminate != forever { // otherwise the holder has sent SIGTERM
+	if current.Terminate != app.Forever { // otherwise the holder has sent SIGTERM
 		tree.Terminate()
 	}
-	awaitExit(clock, &tree, current.Kill)
+	if current.Grace > 0 {
+		current.Kill = min(current.Kill, clock.Elapsed()+current.Grace)
+	}
+	AwaitExit(clock, &tree, current.Kill)
 }
