@@ -34,6 +34,11 @@ func SpaceOf(key []byte) Space {
 	return NewSpace(string(app))
 }
 
+// OverlapsSpaces reports whether a key that begins with prefix may belong to an application.
+func OverlapsSpaces(prefix string) bool {
+	return strings.HasPrefix(prefix, spacePrefix) || strings.HasPrefix(spacePrefix, prefix)
+}
+
 // FirstSpace returns the first of a user's key prefixes that is exactly a space, or the zero Space if none is.
 func FirstSpace(prefixes []string) Space {
 	for _, prefix := range prefixes {

@@ -62,15 +62,15 @@ func warnOfShortUndo(ctx context.Context, a *app.App, c *client.Client, values [
 
 	// Report only the first of these limits.
 	if warning := historyOverflow(m, nodes, values); warning != "" {
-		a.Notef("warning: %s", warning)
+		a.Warnf("%s", warning)
 		return "to try an undo before history drops the values"
 	}
 	if thin := monitor.ThinHistoryOf(ctx, c, nodes); thin != nil && mayBeCut(thin, nodes, values) {
-		a.Notef("warning: history is full, and keeps busy or large folders for only %s", monitor.Roughly(thin.BusyReach))
+		a.Warnf("history is full, and keeps busy or large folders for only %s", monitor.Roughly(thin.BusyReach))
 		return "to undo within about " + monitor.Roughly(thin.BusyReach)
 	}
 	if short := monitor.ShortestHistory(nodes); short != nil {
-		a.Notef("warning: %s", short.Problem())
+		a.Warnf("%s", short.Problem())
 		return "to undo within about " + monitor.Roughly(short.Reach)
 	}
 	return promise
