@@ -41,7 +41,8 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			s.SupersedeAddress(i.token.Name, i.node.Reached().TCP)
 		}
 
-		s.SetUser(access.Account{User: access.User{Name: i.token.Login(), Role: access.Role(i.flags.role)}, Hash: r.Hash})
+		user := access.User{Name: i.token.Login(), Role: access.Role(i.flags.role), Keys: i.flags.keys}
+		s.SetUser(access.Account{User: user, Hash: r.Hash})
 		if i.token.Kind != invite.ForNode {
 			return nil
 		}

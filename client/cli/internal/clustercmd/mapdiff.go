@@ -102,7 +102,7 @@ const threeCopiesRemedy = "keep three copies on three machines"
 // available while one node is down.
 func warnAvailability(a *app.App, before, after *placement.Map, remedy string) {
 	if loss := availabilityLoss(before, after, remedy); loss != "" {
-		a.Notef("%s %s", a.Err.Warn("Warning:"), loss)
+		fmt.Fprintln(a.Err, a.Err.Warn("Warning:"), loss) // also with --quiet
 	}
 }
 
