@@ -213,12 +213,15 @@ func (r *reader) stop() {
 var (
 	varying = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f-]{27}|[0-9a-f]{8}"|[0-9.]+( ?(%|µs|ms|s\b))?|[█▉▊▋▌▍▎▏]+`)
 	blanks  = regexp.MustCompile(`[ \t]+`)
+	// The test binary takes itself for one of go run.
+	undoCommand = regexp.MustCompile(`(dht|go run \.) undo [0-9a-f]{10}`)
 )
 
 // compare checks a command's output against the manual, line by line.
 func (r *reader) compare(line, got, want string) {
 	r.t.Helper()
 	normal := func(s string) []string {
+		s = undoCommand.ReplaceAllString(s, "dht undo ID")
 		s = blanks.ReplaceAllString(varying.ReplaceAllString(s, "#"), " ")
 		return strings.Split(strings.TrimSpace(strings.ReplaceAll(s, " \n", "\n")), "\n")
 	}

@@ -20,7 +20,7 @@ func TestManual_Cron(t *testing.T) {
 	r := newReader(t)
 	r.start(transcript{"dht up", "Ready."})
 	r.useCronEnvironment()
-	line := cronCommand(t, blocks(t, repository(t, "docs/guides/quick-start.md"), "crontab")[0])
+	line := cronCommand(t, blocks(t, repository(t, "docs/guides/quick-start.md"), "crontab")[1])
 	job := "#!/bin/sh\necho run >> runs\n"
 	if err := os.WriteFile(filepath.Join(r.dir, "report.sh"), []byte(job), 0o700); err != nil {
 		t.Fatal(err)
@@ -28,8 +28,8 @@ func TestManual_Cron(t *testing.T) {
 
 	for day, zone := range zonesAtNoon() {
 		machine := func() {
-			out, err := r.command("export TZ=" + zone + "; " + line).CombinedOutput()
-			if err != nil && !strings.Contains(string(out), "the key exists") {
+			// Cron mails all output, so a machine that skips the job must print nothing.
+			if out, err := r.command("export TZ=" + zone + "; " + line).CombinedOutput(); len(out) > 0 {
 				t.Errorf("%s: %v\n%s", line, err, out)
 			}
 		}
