@@ -9,6 +9,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"dht/nodes/nodetest/needs"
 )
@@ -155,4 +156,24 @@ func TestManual_ShareConfiguration(t *testing.T) {
 	}
 	w.await("boot/blog.conf", "theme = dark\n")
 	w.await("output", "booted 9090\n")
+}
+
+// Resizing a terminal sends many signals. They must not displace a signal to exit that arrives during a restart.
+func TestRun_NoRestartAfterManySignals(t *testing.T) {
+	c := newLockCluster(t)
+	r := c.runRestarting(`trap 'echo term >> log' TERM; echo "start $A" >> log; [ $A = 1 ] || exit 42
+		until [ -e release ]; do sleep 0.05; done`)
+
+	c.dht("put", "app/A", "2")
+	c.await("log", "term\n")
+	for range 30 {
+		_ = r.cmd.Process.Signal(syscall.SIGWINCH)
+		time.Sleep(5 * time.Millisecond) // pending signals are merged
+	}
+	_ = r.cmd.Process.Signal(syscall.SIGTERM)
+	c.dht("get", "app/A") // gives the signal time to arrive
+	if err := os.WriteFile(filepath.Join(c.dir, "release"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r.wantExit(130, "start 1\nterm\n")
 }

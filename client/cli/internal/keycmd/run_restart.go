@@ -57,6 +57,8 @@ func (r *runner) runRestarting(ctx context.Context, a *app.App, argv []string) e
 	s := &restarter{app: a, argv: argv, override: r.override, clock: uptime.New(), signals: make(chan os.Signal, 8)}
 	proc.NotifyForwarded(s.signals)
 	defer signal.Stop(s.signals)
+	s.exits = notifyExit()
+	defer signal.Stop(s.exits)
 	if !endStart() {
 		return events.ErrInterrupted
 	}
@@ -76,6 +78,7 @@ type restarter struct {
 	override bool
 	clock    uptime.Clock
 	signals  chan os.Signal // to pass on to the program
+	exits    chan os.Signal // keeps a signal to exit, even if others fill signals during a stop
 
 	guard       *guard.Guard
 	job         *proc.Job
@@ -170,9 +173,20 @@ func (s *restarter) wait(updates <-chan []client.Item) (variables []client.Item,
 	}
 }
 
-// asksToExit reports whether sig always means that. SIGHUP also asks a daemon to reload.
-func asksToExit(sig os.Signal) bool {
-	return sig == os.Interrupt || sig == syscall.SIGTERM || sig == syscall.SIGQUIT
+// exitSignals always ask a program to exit. SIGHUP also asks a daemon to reload.
+var exitSignals = []os.Signal{os.Interrupt, syscall.SIGTERM, syscall.SIGQUIT}
+
+func asksToExit(sig os.Signal) bool { return slices.Contains(exitSignals, sig) }
+
+// notifyExit returns a channel that receives the first of exitSignals.
+func notifyExit() chan os.Signal {
+	c := make(chan os.Signal, 1)
+	for _, sig := range exitSignals {
+		if !signal.Ignored(sig) { // the program must inherit that
+			signal.Notify(c, sig)
+		}
+	}
+	return c
 }
 
 // isInterrupted reports whether a signal has asked to exit. It takes the signals that have arrived while no program
@@ -182,7 +196,7 @@ func (s *restarter) isInterrupted() bool {
 		sig := <-s.signals
 		s.interrupted = s.interrupted || asksToExit(sig) || sig == syscall.SIGHUP
 	}
-	return s.interrupted
+	return s.interrupted || len(s.exits) > 0
 }
 
 // stop stops what is left of the instance. Unless it is the last, it waits for the processes that cannot be killed, such
