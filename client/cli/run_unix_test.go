@@ -21,7 +21,8 @@ type restarted struct {
 }
 
 // logsA logs the variable A when it starts, and the end of a child that needs a moment to exit.
-const logsA = `(trap 'sleep 0.2; echo end >> log; exit' TERM; echo "start $A" >> log; while :; do sleep 0.05; done) & wait`
+const logsA = `(trap 'sleep 0.2; echo end >> log; exit' TERM; echo "start $A" >> log
+	while :; do sleep 0.05; done) & wait`
 
 // runRestarting returns once the program has logged its start with A=1.
 func (w *workspace) runRestarting(script string, flags ...string) restarted {

@@ -199,8 +199,8 @@ func (s *restarter) isInterrupted() bool {
 	return s.interrupted || len(s.exits) > 0
 }
 
-// stop stops what is left of the instance. Unless it is the last, it waits for the processes that cannot be killed, such
-// as those of another user, or until a signal asks to exit.
+// stop stops what is left of the instance. Unless it is the last, it waits for the processes that cannot be killed,
+// such as those of another user, or until a signal asks to exit.
 func (s *restarter) stop(isLast bool) {
 	tree := s.job.Tree
 	killAt := s.clock.Elapsed() + stopGrace
