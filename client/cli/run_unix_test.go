@@ -106,6 +106,7 @@ func TestRun_RestartEndsWithTheProgram(t *testing.T) {
 	c.await("log", "reload\n")
 	c.dht("put", "app/A", "2")
 	r.wantExit(42, "start 1\nreload\nstart 2\n")
+	c.await("stderr", "exited with status 42 since its variables changed")
 }
 
 // A program that ignores SIGTERM is killed. A signal to exit that arrives meanwhile prevents the next start.

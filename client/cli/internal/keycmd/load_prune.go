@@ -59,8 +59,8 @@ func (l *loader) checkPrunable() error {
 	case !l.prune:
 		return nil
 	case l.hasGaps:
-		return fmt.Errorf("%w: --prune deletes nothing, because a part of the %s was skipped or is missing: correct that",
-			events.ErrRefused, l.kind)
+		return fmt.Errorf("%w: --prune deletes nothing, because a part of the %s was skipped or is missing: "+
+			"correct it, and load it again", events.ErrRefused, l.kind)
 	case l.items == 0:
 		return fmt.Errorf("%w: --prune deletes nothing, because the %s has no keys: use dht delete --prefix for that",
 			events.ErrRefused, l.kind)
@@ -163,7 +163,7 @@ func (l *loader) deleteUnchanged(ctx context.Context, c *client.Client, keys []e
 }
 
 // keepsHistory reports whether the nodes that are up and own keys all keep history. It also works after an interrupt.
-func keepsHistory(ctx context.Context, c *client.Client) bool {
+func keepsHistory(ctx context.Context, c *client.Client) (bool, error) {
 	ctx, cancel := past.WithGrace(ctx)
 	defer cancel()
 
@@ -171,5 +171,5 @@ func keepsHistory(ctx context.Context, c *client.Client) bool {
 	lacksHistory := func(n client.NodeStatus) bool {
 		return n.Up && (n.Info.History.KeepMS == 0 || n.Info.Stream != nil) && (n.Expected > 0 || n.Info.Keys > 0)
 	}
-	return err == nil && !slices.ContainsFunc(nodes, lacksHistory)
+	return err == nil && !slices.ContainsFunc(nodes, lacksHistory), err
 }

@@ -61,7 +61,14 @@ func (s *listing) mayHave(key []byte) bool {
 // updatePrefix stores the items that differ from the cluster's, handles the keys that the input lacks, and reports the
 // result.
 func (l *loader) updatePrefix(ctx context.Context, a *app.App, c *client.Client, in input) error {
-	mustAsk := l.prune && !l.yes && !keepsHistory(ctx, c)
+	mustAsk := false
+	if l.prune && !l.yes {
+		canUndo, err := keepsHistory(ctx, c)
+		if err != nil {
+			return err
+		}
+		mustAsk = !canUndo
+	}
 	if mustAsk && !a.CanPrompt() {
 		return fmt.Errorf("%w--prune cannot be undone, because the cluster keeps no history: "+
 			"check it with --dry-run, and pass --yes", app.ErrUsage)
@@ -84,7 +91,8 @@ func (l *loader) updatePrefix(ctx context.Context, a *app.App, c *client.Client,
 	if err == nil && !l.isNarrowed() {
 		err = l.handleOthers(ctx, a, c, before.without(filter.has), mustAsk)
 	}
-	if filter.overwrites || len(l.update.Pruned) > 0 {
+	hasWritten := loaded.Keys > filter.unchanged
+	if filter.overwrites && hasWritten || len(l.update.Pruned) > 0 {
 		l.update.Undo = l.undoCommand(ctx, a, c, filter.expiring)
 	}
 	return reportLoad(a, l, loaded, err)
@@ -94,7 +102,7 @@ func (l *loader) updatePrefix(ctx context.Context, a *app.App, c *client.Client,
 // replaced a value with a TTL.
 func (l *loader) undoCommand(ctx context.Context, a *app.App, c *client.Client, expiring bool) string {
 	id := client.OperationID(ctx)
-	if id == "" || !keepsHistory(ctx, c) || !recordsAuthors(ctx, c) {
+	if canUndo, _ := keepsHistory(ctx, c); id == "" || !canUndo || !recordsAuthors(ctx, c) {
 		return ""
 	}
 	return undoSearchCommand(a, "", expiring, id)

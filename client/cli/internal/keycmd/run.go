@@ -138,7 +138,7 @@ func (r *runner) readPrefix(ctx context.Context, c *client.Client, prefix string
 		isNested := func(other string) bool { return len(other) > len(prefix) && bytes.HasPrefix(item.Key, []byte(other)) }
 		switch {
 		case errors.Is(err, events.ErrRefused): // every other node would refuse too
-			return nil, err
+			return nil, fmt.Errorf("--prefix %s: %w", prefix, err)
 		case err != nil:
 			failures = errors.Join(failures, err)
 		case !slices.ContainsFunc(r.prefixes, isNested):
@@ -213,7 +213,8 @@ The keys are read once, unless you pass --restart. COMMAND is then restarted
 when its variables have changed and the keys have been quiet for a second, or
 after ten seconds at most. It and its descendants get SIGTERM, and SIGKILL after
 10 s; also if dht run is killed. During an outage, or while the keys are gone or
-unusable, COMMAND keeps running. If it ends by itself, so does dht run.
+unusable, COMMAND keeps running. If it ends by itself, so does dht run. Ctrl-Z
+does not suspend it. A helper process, dht lock-guard, runs beside it.
 
 Users who can write to the prefix control the program, and every joined machine
 is a writer. Variables that are known to load code, such as PATH, LD_PRELOAD,

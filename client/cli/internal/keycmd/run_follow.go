@@ -133,6 +133,9 @@ func (f *follower) follow(w *prefixWatch) error {
 		case w.ctx.Err() != nil:
 			return context.Cause(w.ctx)
 		case err == nil:
+			if f.warned != nil {
+				f.app.Cautionf("%s follows its keys again", f.program)
+			}
 			f.warned = nil
 			select {
 			case <-f.updates: // outdated now
@@ -142,6 +145,8 @@ func (f *follower) follow(w *prefixWatch) error {
 			continue
 		case transient.Is(err): // the watch need not have noticed the outage, and then reports no end of it
 			w.noteActivity()
+		default: // each further change is ignored too, and deserves a warning
+			f.warned = nil
 		}
 		f.warn(err)
 	}

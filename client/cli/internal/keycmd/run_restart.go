@@ -94,7 +94,7 @@ func (s *restarter) run(variables []client.Item, updates <-chan []client.Item) (
 	}
 	defer s.guard.Close()
 
-	for {
+	for restarts := 0; ; restarts++ {
 		if s.isInterrupted() {
 			return 0, events.ErrInterrupted
 		}
@@ -110,6 +110,10 @@ func (s *restarter) run(variables []client.Item, updates <-chan []client.Item) (
 			s.job.Tree.SpareDaemons()
 		}
 		s.stop(exited)
+		if exited && status != 0 && restarts > 0 && !s.interrupted {
+			s.app.Warnf("%s has exited with status %d since its variables changed, and is not started again",
+				s.argv[0], status)
+		}
 		if exited {
 			return status, nil
 		}
@@ -168,6 +172,8 @@ func (s *restarter) wait(updates <-chan []client.Item) (variables []client.Item,
 			if names := changedNames(s.env, env); len(names) > 0 && !s.interrupted && !hasExited {
 				s.app.Cautionf("restarting %s for %s", s.argv[0], prose.List(names))
 				return variables, 0, false
+			} else if len(names) > 0 && !hasExited {
+				s.app.Warnf("%s keeps running with its variables, because it was asked to exit", s.argv[0])
 			}
 		}
 	}

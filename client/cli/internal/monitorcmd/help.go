@@ -82,12 +82,12 @@ order. Its stdin is the value of a put, of any size. Its environment has:
 Without --on, CMD runs for all events, and its stdin is empty for all but put.
 If CMD fails, the watch stops with its exit status.
 
-With --output, FILE is kept equal to KEY. That implies --current, and waits for
-the first node, without a limit unless --wait gives one. FILE is replaced
-atomically, and only if it differs. It keeps its mode and owner, and a new one
-is private. Symbolic links are followed once, at the start; root follows only
-its own. If the key is deleted, FILE stays. CMD then runs only after FILE has
-changed, and its failure is only a warning.`
+With --output, the value of KEY is written to FILE at the start and after each
+put. That implies --current, and waits for the first node, without a limit
+unless --wait gives one. FILE is replaced atomically, and only if it differs. It
+keeps its mode and owner, and a new one is private. Symbolic links are followed
+once, at the start; root follows only its own. If the key is deleted, FILE
+stays. CMD runs only after FILE has changed, and its failure is only a warning.`
 
 const watchExample = `  dht watch user/
   dht watch config/ --current --values

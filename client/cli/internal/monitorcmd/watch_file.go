@@ -21,16 +21,24 @@ import (
 // fileWriter keeps the file of --output equal to a key, and runs the command of --exec, if any, after each change.
 type fileWriter struct {
 	handler
-	file    sharedFile
-	key     []byte
-	hasSeen bool // the key's value or its absence has been handled
+	file sharedFile
+	key  []byte
+
+	hasSeen  bool // the key's value or its absence has been handled
+	isBehind bool
 }
 
 func (w *fileWriter) change(ctx context.Context, c client.Change) error {
 	switch c.Type {
 	case events.EventBehind:
 		w.app.Cautionf("behind: %s", term.Visible(c.Why))
+		w.isBehind = true
 		return nil
+	case events.EventCurrent:
+		if w.isBehind {
+			w.app.Cautionf("current again")
+		}
+		w.isBehind = false
 	case events.EventPut:
 		w.hasSeen = true
 		return w.write(ctx, c)
