@@ -18,10 +18,11 @@
 //
 // # Leases
 //
-// A key in a key-value bucket names the active process of each node. It expires after two seconds unless it is renewed;
-// if the servers do not expire it because their clock was set back, others take it after four. A process that cannot
-// renew its lease stops answering. A new holder waits until the previous lease cannot be in use, unless that was
-// released. A process that takes its lease again first confirms through the stream that no other process has written.
+// A key in a key-value bucket names the active process of each node. A process that has not renewed it for two seconds
+// stops answering. Another process takes it over once it has seen it unchanged for 2.5 s in which the servers answered.
+// The key itself lasts a minute, so that it outlasts an election of the servers. A process that finds no key waits
+// until the previous lease cannot be in use. A process whose lease has lapsed first confirms through the stream that no
+// other process has written.
 // Clocks need only run at the same rate.
 //
 // A standby follows the stream meanwhile, and starts over if it has missed messages that were purged.
