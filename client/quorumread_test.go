@@ -25,6 +25,8 @@ type scriptedOwner struct {
 
 	// What it does instead of returning its own record.
 	stalls, hangsUp atomic.Bool
+
+	cutOff atomic.Bool // it reaches no other owner, and so cannot return an outcome
 }
 
 // serve answers requests until wire is closed.
@@ -79,6 +81,8 @@ func (o *scriptedOwner) answer(t *testing.T, request mux.Request) (reply []byte,
 
 	a := *record
 	switch {
+	case r.Outcome && o.cutOff.Load():
+		a = events.Answer{Status: events.StatusError, Code: events.ErrOwnerOffline}
 	case r.Outcome:
 		a = events.Answer{Status: events.StatusFound, Value: []byte("outcome")}
 	case r.Head:

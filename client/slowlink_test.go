@@ -32,6 +32,7 @@ type distant struct {
 	remote   string                            // the node that reports being remote
 	old      bool                              // the nodes report neither Remote nor Far
 	frozen   string                            // the node that answers nothing
+	cutOff   []string                          // the nodes that reach no other owner
 	work     time.Duration                     // processing time of a request for a key
 	syncTime time.Duration                     // the sync time that the nodes report
 	refuse   func(*events.Request) events.Code // may be nil
@@ -146,6 +147,8 @@ func (d *distant) answers(name string, op events.Op, reqs []events.Request) (tex
 		switch {
 		case d.refuse != nil && d.refuse(&reqs[i]) != "":
 			a.Status, a.Code = events.StatusError, d.refuse(&reqs[i])
+		case slices.Contains(d.cutOff, name):
+			a.Status, a.Code = events.StatusError, events.ErrOwnerOffline
 		case !reqs[i].Outcome && d.m.Ordinal(d.m.Index(name), reqs[i].Key) == 0:
 			a.Status, a.Owner = events.StatusNotStored, 0
 		case op.Writes():
