@@ -30,6 +30,8 @@ func TestDecodeRequests_ErrorNamesField(t *testing.T) {
 		`{"key":"a","expires":01}`:                           "expires",
 		`{"key":"a","expires":true}`:                         "expires",
 		`{"key":"a","expires":99999999999999999999}`:         "expires",
+		`{"key":"a","until":1}`:                              "until",
+		`{"key":"a","until":"soon"}`:                         "until",
 		`{"key":"a","x-left":-1}`:                            "x-left",
 		`{"key":"a","sent":-1}`:                              "sent",
 		`{"key":"a","sent":"now"}`:                           "sent",
@@ -93,6 +95,8 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpPut, `"key":"a","value":"v","expires":1,"level":"all",` + v + "," + common, ""},
 		{events.OpPut, `"key":"a","to":"mac","quiet":true`, ""},
 		{events.OpGet, `"key":"a","quiet":true`, "quiet"},
+		{events.OpGet, `"key":"a","until":"` + version.String() + `"`, "until"},
+		{events.OpAccept, `"key":"a","until":"` + version.String() + `"`, "until"},
 		{events.OpPut, `"key":"a","limit":1`, "limit"},
 		{events.OpPut, `"key":"a","after":"b"`, "after"},
 		{events.OpPut, `"key":"a","prefix":"b"`, "prefix"},
@@ -169,6 +173,23 @@ func TestListedSize(t *testing.T) {
 		written := len(events.AppendAnswers(nil, a, events.Answer{})) - len(events.AppendAnswers(nil, events.Answer{}))
 		if bound := events.ListedSize([]byte(key)); written > bound || bound > written+32 {
 			t.Errorf("%.10q takes %d bytes, its bound is %d", key, written, bound)
+		}
+	}
+}
+
+// Every kind of write carries Until, and so does a read that is ordered among writes.
+func TestRequest_UntilRoundTrip(t *testing.T) {
+	until := events.LastAt(version.Time())
+	for op, updates := range map[events.Op][]events.Update{
+		events.OpPut:    {"", events.UpdateRead},
+		events.OpDelete: {"", events.UpdateRead},
+		events.OpUpdate: {events.UpdateSet, events.UpdateAdd, events.UpdateDelete, events.UpdateRead},
+	} {
+		for _, update := range updates {
+			message := events.AppendRequests(nil, events.Request{Key: []byte("a"), Update: update, Until: until})
+			if got, err := events.DecodeRequestsOf(op, message); err != nil || got[0].Until != until {
+				t.Errorf("%s %s is decoded as %+v, %v", op, message, got, err)
+			}
 		}
 	}
 }

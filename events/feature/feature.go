@@ -50,6 +50,8 @@ const (
 	StagedCommits
 	// UnitRefusals is the refusal of a single command of a group commit.
 	UnitRefusals
+	// Recalls is [events.Request.Until], also in a delegated transaction. A release without it ignores that there.
+	Recalls
 
 	count
 )
@@ -82,7 +84,8 @@ func Of(info *events.Info) Set {
 		when(info.Outcomes, Outcomes) |
 		when(info.Confines, Confinement) |
 		when(info.History.Supported, History) |
-		when(info.Authors, Authors)
+		when(info.Authors, Authors) |
+		when(info.Recalls, Recalls)
 }
 
 // OfRevision returns the features that an [events.RedisRevision] announces.

@@ -17,6 +17,7 @@ func TestOf(t *testing.T) {
 		`{"settings":"a digest"}`:        {Settings},
 		`{"outcomes":true}`:              {Outcomes},
 		`{"confines":true}`:              {Confinement},
+		`{"recalls":true}`:               {Recalls},
 		`{"history":{"supported":true}}`: {History},
 		`{"authors":true}`:               {Authors},
 		`{"redis_revision":1}`:           {Collections},

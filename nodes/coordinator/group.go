@@ -177,7 +177,7 @@ func (b *Batch) send(g *group) {
 	case g.op.Writes():
 		g.sentAt = b.coord.Node.Clock.Now()
 		g.sentToPeer = true
-		g.node.Forward(g.op, g.reqs, b.translateCutoffs(g), g.onReply)
+		b.forward(g)
 	default:
 		g.sentAt = b.coord.Node.Clock.Now()
 		g.sentToPeer = true
@@ -202,6 +202,7 @@ func (g *group) complete(answers []events.Answer, err error) {
 		g.batch.someFailed.Store(true)
 	}
 	if g.sentToPeer && g.op.Writes() && peers.IndexLate(answers) >= 0 {
+		g.node.NoteLate()
 		g.missedCutoff = true
 		g.batch.missedCutoff.Store(true)
 	}

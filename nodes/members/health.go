@@ -102,9 +102,12 @@ const justLostFor = 5 * events.BeatEvery
 // JustLost reports whether a node has gone down in the last few seconds. One that has been off for longer, such as a
 // sleeping leaf, does not count.
 func (t *Table) JustLost(now time.Time) bool {
-	return slices.ContainsFunc(t.Down(now), func(name string) bool {
-		return t.presence.WasHeard(name) && t.Silence(name, now) < justLostFor
-	})
+	return slices.ContainsFunc(t.Down(now), func(name string) bool { return t.HeardLately(name, now) })
+}
+
+// HeardLately reports whether a node has sent a message in the last few seconds.
+func (t *Table) HeardLately(name string, now time.Time) bool {
+	return t.presence.WasHeard(name) && t.Silence(name, now) < justLostFor
 }
 
 // SetHealth records the health that this node's next heartbeat reports, so that this node sees itself as the other

@@ -57,7 +57,7 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 	result.cause = events.CauseCopy
 
 	for i, q := range requests {
-		if err := e.checkValid(&q.Request); err != nil {
+		if err := e.checkValid(&q.Request, &base); err != nil {
 			result.answers[i] = e.node.Refuse(err)
 			continue
 		}
@@ -104,8 +104,11 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 	return changes
 }
 
-// checkValid returns an error if a request may no longer be executed.
-func (e *evaluator) checkValid(q *events.Request) error {
+// checkValid returns an error if a request may no longer be executed on the record base.
+func (e *evaluator) checkValid(q *events.Request, base *events.Record) error {
+	if !q.Until.IsZero() && base.Version.Compare(q.Until) > 0 {
+		return replica.ErrRecalled
+	}
 	if IsLockOfAnotherMap(q, e.m) {
 		return fmt.Errorf("%w: it has changed since the transaction began", events.ErrStaleMap)
 	}

@@ -99,7 +99,7 @@ func (reg *register) patience(now time.Time) time.Duration {
 	// An intent does not name the node that wrote it. If a node has just been lost, the intent may be left over from
 	// that node, and is resolved sooner. Should it belong to a running transaction instead, the abort only causes a
 	// retry.
-	if members.JustLost(now) {
+	if reg.proposer.Router.JustLost(now) {
 		return patience / hurryAfterLoss
 	}
 	return patience

@@ -48,19 +48,19 @@ type cluster struct {
 	failed  int           // how many of those returned an error
 }
 
-// measure starts a cluster, and injects the fault of r repeatedly while clients send requests. It returns the duration
-// of the longest request during each fault, and how many requests failed in all.
-func measure(ctx context.Context, program string, r row) (pauses []time.Duration, failed int, err error) {
+// measure starts a cluster, and injects the fault of r repeatedly while clients send requests. It returns the
+// effect of each fault.
+func measure(ctx context.Context, program string, r row) (faults []effect, err error) {
 	network, err := hosts.Open(false, 1)
 	if err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 	defer network.Close()
 
 	c := &cluster{name: r.name + ", " + program, program: program, since: time.Now()}
 	defer c.close()
 	if err := c.start(ctx, network); err != nil {
-		return nil, 0, err
+		return nil, err
 	}
 
 	var clients sync.WaitGroup
@@ -71,27 +71,26 @@ func measure(ctx context.Context, program string, r row) (pauses []time.Duration
 		// Clients connect only to the nodes before the victim, so that their connections survive the faults.
 		conn, err := c.connect(ctx, c.hosts[i%victim])
 		if err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 		context.AfterFunc(ctx, func() { _ = conn.Close() })
 		clients.Go(func() { cancel(c.load(ctx, conn, r.longValue)) })
 	}
 
 	sleep(ctx, recovery)
-	for len(pauses) < *faultCount && ctx.Err() == nil {
+	for len(faults) < *faultCount && ctx.Err() == nil {
 		sleep(ctx, rand.N(time.Second)) // the pause depends on the time since the last heartbeat
 		// Discard what the clients have observed before the fault.
 		c.take()
 		if err := c.inject(ctx, r.fault); err != nil {
-			return nil, 0, err
+			return nil, err
 		}
 
 		sleep(ctx, recovery)
 		longest, count := c.take()
-		pauses = append(pauses, longest)
-		failed += count
+		faults = append(faults, effect{longest, count})
 	}
-	return pauses, failed, context.Cause(ctx)
+	return faults, context.Cause(ctx)
 }
 
 func (c *cluster) start(ctx context.Context, network *hosts.Network) (err error) {

@@ -72,14 +72,12 @@ func run(programs []string) error {
 	for i := range lines {
 		r, program := rows[i/len(programs)], programs[i%len(programs)]
 		group.Go(func() error {
-			pauses, failed, err := measure(ctx, program, r)
+			faults, err := measure(ctx, program, r)
 			if err != nil {
 				return fmt.Errorf("%s, %s: %w", r.name, program, err)
 			}
 
-			slices.Sort(pauses)
-			lines[i] = fmt.Sprintf("| %s | %s | %.1f s | %.1f s | %.1f |", r.name, program,
-				pauses[len(pauses)/2].Seconds(), slices.Max(pauses).Seconds(), float64(failed)/float64(len(pauses)))
+			lines[i] = fmt.Sprintf("| %s | %s | %s |", r.name, program, summarize(faults))
 			return nil
 		})
 		sleep(ctx, time.Second) // without this, all clusters would start, and later fail, at the same moment
@@ -88,11 +86,35 @@ func run(programs []string) error {
 		return err
 	}
 
-	fmt.Println("| fault | program | median pause | longest pause | failed requests per fault |\n|---|---|--:|--:|--:|")
+	fmt.Println("| fault | program | median pause | longest pause | failed requests per fault | unnoticed |")
+	fmt.Println("|---|---|--:|--:|--:|--:|")
 	for _, line := range lines {
 		fmt.Println(line)
 	}
 	return nil
+}
+
+// effect is what the clients have observed during one fault.
+type effect struct {
+	pause  time.Duration // the longest request
+	failed int
+}
+
+// summarize returns the figures of a row. A fault is unnoticed if it has caused no error, and no pause over 0.5 s.
+func summarize(faults []effect) string {
+	var pauses []time.Duration
+	var failed, unnoticed int
+	for _, f := range faults {
+		pauses = append(pauses, f.pause)
+		failed += f.failed
+		if f.failed == 0 && f.pause <= 500*time.Millisecond {
+			unnoticed++
+		}
+	}
+
+	slices.Sort(pauses)
+	return fmt.Sprintf("%.1f s | %.1f s | %.1f | %d of %d", pauses[len(pauses)/2].Seconds(), slices.Max(pauses).Seconds(),
+		float64(failed)/float64(len(faults)), unnoticed, len(faults))
 }
 
 func sleep(ctx context.Context, d time.Duration) {

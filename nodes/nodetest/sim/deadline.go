@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"io"
 	"time"
 
@@ -55,6 +56,58 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	s.favorGuests()
 	s.after(time.Second, s.freeze)
 	return s.simulate()
+}
+
+// RunRecalls lets machines freeze briefly and often, while Redis clients count through nodes that forward their writes.
+// A write that was recalled wrongly would count twice.
+func RunRecalls(seed uint64, trace io.Writer) Result {
+	s := newRun(seed, trace)
+
+	p := &s.params
+	p.nodes = pick(s, 3, 3, 4)
+	p.copies = 3
+	p.minCopies = pick(s, 1, 3)
+	p.maxCopies = 3
+	if p.minCopies == 1 {
+		p.diskLoss = 0 // the node would wait for an operator
+	}
+	p.keys = pick(s, 1, 3)
+	p.unknown = 3
+	p.offers.hotFor = time.Minute // so that the nodes are no guests
+	p.offers.legacy = ""
+	p.legacy = 0
+	p.expiring = 0
+	p.loss = 0
+	p.duplicate = 0
+	p.delay = min(p.delay, 5*time.Millisecond)
+	p.faultEvery = pick(s, 0, 4*time.Second)
+
+	p.viaEntry = 1
+	p.onlyRedis = true
+	p.clients = 3
+	p.requests = 60
+	p.think = faultPeriod / 120
+	p.clientsFrom = time.Second
+	p.mix = pick(s, mixes[0], mix{add: 70, get: 30})
+
+	s.after(0, func() { s.network.tap = s.freezeOnForward })
+	return s.simulate()
+}
+
+// freezeOnForward sometimes stops a node just before or after it has executed a write that another one has forwarded.
+func (s *Simulation) freezeOnForward(l link, op events.Op, request, answer []byte) {
+	isRecallable := op.Writes() && answer == nil && bytes.Contains(request, []byte(`"until"`))
+	if !isRecallable || s.now >= faultPeriod || !s.chance(0.15) {
+		return
+	}
+
+	m := s.machine(l.to)
+	s.after(s.upTo(4*s.params.delay+2*s.params.sync+time.Microsecond), func() {
+		if d := min(s.upTo(time.Second), faultPeriod-s.now); d > 0 && m.isServing() {
+			m.log(m.name, "is frozen for %v", d)
+			m.suspend(d)
+		}
+	})
 }
 
 // freeze stops a random machine for up to 8 seconds, and reschedules itself.

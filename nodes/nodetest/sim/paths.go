@@ -43,6 +43,7 @@ const (
 	GuestRefused     Path = "a guest is refused"
 	GuestContinues   Path = "a guest continues as an ordinary proposer"
 	GuestLocks       Path = "a guest's lock is stored"
+	RecallFence      Path = "a forwarded write is fenced for a recall"
 	StagedCommit     Path = "a staged transaction commits"
 	UnorderedCommit  Path = "an unordered transaction commits"
 	PendingCommit    Path = "a pending transaction commits"
@@ -58,6 +59,7 @@ type observer struct {
 	paths      map[Path]int
 	prepared   map[events.Version]bool // the next ballots of all accepts
 	unanswered map[guest]events.Record // what a guest has offered
+	untils     map[events.Version]bool // of the writes that may be recalled
 	origins    map[string]origin       // by the values that transactions write
 	lockers    map[events.Version]*locker
 }
@@ -81,6 +83,7 @@ func newObserver() *observer {
 		paths:      map[Path]int{},
 		prepared:   map[events.Version]bool{},
 		unanswered: map[guest]events.Record{},
+		untils:     map[events.Version]bool{},
 		origins:    map[string]origin{},
 		lockers:    map[events.Version]*locker{},
 	}
@@ -102,7 +105,10 @@ func (o *observer) observeAll(p peer, op events.Op, reqs []events.Request) func(
 		case op == events.OpAccept:
 			handlers[i] = o.observeAccept(p.process, r)
 		case op == events.OpUpdate && r.Raw:
+			o.count(RecallFence, r.Update == events.UpdateRead && o.untils[r.Fence])
 			handlers[i] = o.observeIntentUpdate(p, r)
+		case !r.Until.IsZero():
+			o.untils[r.Until] = true
 		}
 	}
 
