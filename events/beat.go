@@ -71,6 +71,10 @@ type Beat struct {
 
 	// SyncMS is how long the completed syncs of its disk have recently taken. It is 0 up to release 0.4.0.
 	SyncMS int64 `json:"sync_ms,omitempty"`
+
+	// Published counts the Redis pub/sub messages of this run, so that the other nodes notice when they have missed the
+	// last ones. It is 0 up to release 0.8.0.
+	Published uint64 `json:"published,omitempty"`
 }
 
 // Message returns the encoded heartbeat.

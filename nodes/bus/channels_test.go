@@ -19,7 +19,8 @@ func TestChannels_WithNATSClients(t *testing.T) {
 	type message struct{ to, channel, text string }
 	received := make(chan message, 16)
 	for to, c := range map[string]*bus.Channels{"one": one, "other": other} {
-		stop, err := c.Listen(func(channel, text []byte) { received <- message{to, string(channel), string(text)} })
+		stop, err := c.Listen(func(channel, text []byte) { received <- message{to, string(channel), string(text)} },
+			func(why string) { t.Errorf("%s reports a loss: %s", to, why) })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -41,7 +41,7 @@ func (w *busEndpoint) Publish(channel, message []byte) error {
 	return nil
 }
 
-func (w *busEndpoint) Listen(deliver func(channel, message []byte)) (stop func(), err error) {
+func (w *busEndpoint) Listen(deliver func(channel, message []byte), _ func(string)) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.listeners[w] = deliver

@@ -1,9 +1,9 @@
 // Package pubsub pushes published messages, keyspace notifications and cache invalidations to the Redis clients of a
 // node. It knows no connection: a [Subscriber] is a function that takes the encoded messages.
 //
-// Messages come from PUBLISH on any node. Notifications and invalidations come from the change feed (package feed),
-// which can lose changes. A client must not stay unaware of such a loss: its cache is flushed, and a subscriber of
-// notifications is told or disconnected.
+// Messages come from PUBLISH on any node. Notifications and invalidations come from the change feed (package feed).
+// Both can be lost. A client must not stay unaware of that: its cache is flushed, and a subscriber is told or
+// disconnected.
 //
 // Read registry.go first, then notify.go for notifications, and tracking.go for client-side caching. A space is the
 // prefix of an application's keys and channels; see package database. The registry stores channels with that prefix,
@@ -11,6 +11,7 @@
 package pubsub
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"sync"
@@ -26,8 +27,9 @@ import (
 type Bus interface {
 	// Publish sends a message to the other nodes.
 	Publish(channel, message []byte) error
-	// Listen calls handle for each message from another node, until stop is called.
-	Listen(handle func(channel, message []byte)) (stop func(), err error)
+	// Listen calls handle for each message from another node, until stop is called. It calls lost, possibly on another
+	// goroutine, when messages may have been lost.
+	Listen(handle func(channel, message []byte), lost func(why string)) (stop func(), err error)
 	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every
 	// few seconds, possibly on another goroutine.
 	Watch(h feed.Handler) (stop func(), err error)
@@ -157,8 +159,7 @@ func (sub *Subscriber) Subscribe(name string, patterns bool) error {
 
 // listen acquires the message listener and, if notified is set, the change listener.
 func (r *Registry) listen(notified bool) error {
-	handle := func(channel, text []byte) { r.deliver(channel, text) }
-	if err := r.messages.acquire(func() (func(), error) { return r.bus.Listen(handle) }); err != nil {
+	if err := r.messages.acquire(r.receive); err != nil {
 		return err
 	}
 	if !notified {
@@ -170,6 +171,27 @@ func (r *Registry) listen(notified bool) error {
 	}
 	r.notified.Add(1)
 	return nil
+}
+
+// receive starts delivering the messages of the bus, and disconnecting stale subscribers.
+func (r *Registry) receive() (stop func(), err error) {
+	deliver := func(channel, text []byte) { r.deliver(channel, text) }
+	stopBus, err := r.bus.Listen(deliver, func(why string) {
+		r.tellBehind(why)
+		r.markStale(published)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { r.disconnectStale(ctx) })
+	return func() {
+		stopBus()
+		cancel()
+		running.Wait()
+	}, nil
 }
 
 // Unsubscribe removes a subscription, if it exists.

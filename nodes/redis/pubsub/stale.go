@@ -2,23 +2,47 @@ package pubsub
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"dht/events/util/sleep"
+	"dht/nodes/database"
 )
 
-// When the change feed has lost changes, subscribers of keyspace notifications have missed events. Those that listen to
-// [BehindChannel] are told. The others are stale, and are disconnected: a closed connection is the only sign of lost
-// notifications that programs written for Redis know.
+// The change feed can lose keyspace notifications, and the bus can lose published messages. The subscribers that listen
+// to [BehindChannel] are told. The others are stale, and are disconnected: a closed connection is the only sign of a
+// loss that programs written for Redis know.
+
+// sources is a set of the things that a subscriber receives.
+type sources = uint32
+
+const (
+	notifications sources = 1 << iota
+	published
+)
 
 // disconnectInterval is the shortest time between two rounds of disconnects. Each round makes the clients read their
 // keys again, and an unstable link must not make them do so all the time.
 const disconnectInterval = 30 * time.Second
 
+// tellBehind sends the reason of a loss to the subscribers of [BehindChannel].
+func (r *Registry) tellBehind(why string) {
+	for _, name := range r.Names(false) {
+		if database.SpaceOf([]byte(name)).ChannelName(name) != BehindChannel {
+			continue
+		}
+		r.each([]byte(name), func(sub *Subscriber, pattern []byte, notified bool) {
+			if pattern == nil && notified {
+				sub.send(nil, []byte(name), []byte(why))
+			}
+		})
+	}
+}
+
 // markStale schedules the disconnect of the subscribers that have not learned of a loss.
-func (r *Registry) markStale() {
-	for sub := range r.unaware() {
-		sub.stale.Store(true)
+func (r *Registry) markStale(lost sources) {
+	for sub, received := range r.unaware() {
+		sub.stale.Or(received & lost)
 	}
 
 	select {
@@ -42,8 +66,8 @@ func (r *Registry) disconnectStale(ctx context.Context) {
 
 		// Check again who is unaware, because a stale subscriber may have unsubscribed, or subscribed to BehindChannel,
 		// during the wait.
-		for sub := range r.unaware() {
-			if sub.stale.Swap(false) {
+		for sub, received := range r.unaware() {
+			if sub.stale.Swap(0)&received != 0 {
 				sub.disconnect()
 				r.nextDisconnect = time.Now().Add(disconnectInterval)
 			}
@@ -51,17 +75,23 @@ func (r *Registry) disconnectStale(ctx context.Context) {
 	}
 }
 
-// unaware returns the subscribers that receive notifications, and do not listen to [BehindChannel].
-func (r *Registry) unaware() map[*Subscriber]bool {
+// unaware returns the subscribers that do not listen to [BehindChannel], and what each receives.
+func (r *Registry) unaware() map[*Subscriber]sources {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 
-	found := map[*Subscriber]bool{}
+	found := map[*Subscriber]sources{}
 	for _, table := range []map[string]map[*Subscriber]bool{r.byName, r.patterns} {
-		for _, subscribers := range table {
+		for name, subscribers := range table {
 			for sub, notified := range subscribers {
-				if notified && !r.byName[string(sub.space)+BehindChannel][sub] {
-					found[sub] = true
+				if r.byName[string(sub.space)+BehindChannel][sub] {
+					continue
+				}
+				if notified {
+					found[sub] |= notifications
+				}
+				if !strings.HasPrefix(name[len(sub.space):], notifyPrefix) {
+					found[sub] |= published
 				}
 			}
 		}

@@ -2,6 +2,7 @@ package pubsub
 
 import (
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -12,11 +13,17 @@ import (
 )
 
 // lossyBus carries nothing, and lets the test report losses.
-type lossyBus struct{ feed.Handler }
+type lossyBus struct {
+	feed.Handler
+	messagesLost func(why string)
+}
 
 func (*lossyBus) Publish(_, _ []byte) error { return nil }
 
-func (*lossyBus) Listen(func(_, _ []byte)) (func(), error) { return func() {}, nil }
+func (b *lossyBus) Listen(_ func(_, _ []byte), lost func(string)) (func(), error) {
+	b.messagesLost = lost
+	return func() {}, nil
+}
 
 func (b *lossyBus) Watch(h feed.Handler) (func(), error) {
 	b.Handler = h
@@ -109,5 +116,30 @@ func TestRegistry_PostponesFrequentDisconnects(t *testing.T) {
 		w.want(19 * time.Second)
 		w.want(time.Second, "second")
 		w.want(time.Minute)
+	})
+}
+
+func TestRegistry_DisconnectsAfterLostMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const app = "redis-app-blog/"
+		w := newLossHarness(t)
+		channel := w.subscribe("channel", "", "news")
+		pattern := w.subscribe("pattern", app, "*")
+		w.messagesLost("why")
+		w.want(0, "channel", "pattern")
+		channel.UnsubscribeAll()
+		pattern.UnsubscribeAll()
+
+		var told string
+		aware := w.subscribe("aware", app, "news", BehindChannel)
+		aware.push = func(text []byte) { told = string(text) }
+		w.subscribe("notifications", app, "__keyspace*")
+		w.subscribe("both", "", "__keyspace*", "news")
+		w.messagesLost("the reason")
+		w.want(29 * time.Second)
+		w.want(time.Second, "both")
+		if !strings.Contains(told, "the reason") {
+			t.Errorf("the aware subscriber has received %q, want the reason", told)
+		}
 	})
 }

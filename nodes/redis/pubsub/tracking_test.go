@@ -1,8 +1,10 @@
 package pubsub
 
 import (
+	"runtime"
 	"slices"
 	"testing"
+	"weak"
 )
 
 // Clients that read a key that never changes, and then disconnect, do not accumulate as its readers.
@@ -20,5 +22,33 @@ func TestTracking_ForgetsReadersThatHaveLeft(t *testing.T) {
 	}
 	if readers := all.readers["k"]; !slices.Equal(readers, []*tracker{stays, last}) {
 		t.Errorf("the key has %d readers, want the one that stays and the last one", len(readers))
+	}
+}
+
+// The reads of a client that has left are dropped only when their keys change. They must not keep its session in memory.
+func TestTracking_ReleasesSessions(t *testing.T) {
+	r := NewRegistry(new(lossyBus))
+	track := func(push func([]byte)) *Subscriber {
+		sub := r.NewSubscriber(3, push, func() {})
+		if err := sub.Track(nil); err != nil {
+			t.Fatal(err)
+		}
+		return sub
+	}
+	defer track(func([]byte) {}).Untrack()
+
+	session := new([1024]byte)
+	kept := weak.Make(session)
+	func(session *[1024]byte) {
+		sub := track(func(text []byte) { copy(session[:], text) })
+		sub.Read([]byte("first"))
+		sub.ForgetAll()
+		sub.Read([]byte("second"))
+		sub.Untrack()
+	}(session)
+
+	runtime.GC()
+	if kept.Value() != nil {
+		t.Error("the session is still in memory")
 	}
 }
