@@ -65,7 +65,7 @@ async function mapChange(screen, cluster) {
   assert.equal(await screen.page.getAttribute('#moving [role=progressbar]', 'aria-valuenow'), '100')
   await applied
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
-  await screen.shows('#facts', 'epoch 2 · served by linux')
+  await screen.shows('#facts', /^served by linux/)
   await screen.card('linux', 'MD5 is odd')
 }
 

@@ -49,6 +49,8 @@ type NodeReport struct {
 
 	DistanceMS int64 `json:"distance_ms,omitempty"` // its round trip to a majority of the nodes; 0 if they are near
 
+	FullDisk bool `json:"full_disk,omitempty"` // it refuses writes for lack of space
+
 	Disk    events.Disk    `json:"disk,omitzero"`
 	Healing events.Healing `json:"healing,omitzero"` // with only the [Unacknowledged] removals
 
@@ -214,6 +216,7 @@ func (c *NodeReport) fill(now events.Info) {
 	c.cluster = now.Cluster
 	c.earlier = now.Earlier
 	c.unreadySubcode = now.UnreadySubcode.OrReleased(now.Unready)
+	c.FullDisk = c.diskIsFull()
 	c.usersFileError = now.UsersFileError
 	c.shortHistory = shortHistoryOf(c.Name, &now)
 }

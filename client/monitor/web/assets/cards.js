@@ -67,10 +67,10 @@ function card({ name }, browse) {
 const FAULTS = { 'bad-disk': 'disk fault', 'bad-credentials': 'bad certificate' }
 
 // isFaulty reports whether the node runs, but cannot store writes.
-export const isFaulty = node => Object.hasOwn(FAULTS, node.health)
+export const isFaulty = node => Object.hasOwn(FAULTS, node.health) || hasFullDisk(node)
 
-// hasFullDisk reports whether the node refuses writes for lack of space. The limit is that of diskIsFull in Go.
-export const hasFullDisk = node => node.health === 'bad-disk' && node.disk?.free < 64 * 2 ** 20
+// hasFullDisk reports whether the node refuses writes for lack of space. It may report no fault of its disk.
+export const hasFullDisk = node => node.full_disk === true
 
 // badgeOf returns the style and the text of a node's badge.
 function badgeOf(node) {

@@ -4,7 +4,7 @@ import { diff } from './diff.js'
 import { button, el } from './dom.js'
 import { pretty } from './json.js'
 import { value } from './outcome.js'
-import { bytes, date, plainText, sameBytes } from './words.js'
+import { bytes, date, plainText, sameBytes, shownLogin } from './words.js'
 
 const when = revision => `${revision.before ? 'before ' : ''}${date(revision.time)}`
 
@@ -38,7 +38,7 @@ function row(revision, isCurrent, choose, restore) {
   const { deleted, expires, unconfirmed, login, operation } = revision
   const expired = expires <= Date.now()
   const facts = [deleted ? 'deleted' : bytes(revision.value.length), unconfirmed && 'unconfirmed',
-    expires && `${expired ? 'expired' : 'expires'} ${date(expires)}`, login, operation]
+    expires && `${expired ? 'expired' : 'expires'} ${date(expires)}`, shownLogin(login), operation]
   const action = expired ? button('Restore without TTL', () => restore({ ...revision, expires: 0 }))
     : button('Restore', () => restore(revision))
   return el('li', null,

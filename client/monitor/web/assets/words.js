@@ -145,3 +145,6 @@ const looks = {
 // inWords returns the label of a status. An owner that has left a write to another owner gets its copy later.
 export const inWords = status => (status === 'left' ? 'later' : status)
 export const look = (status, op) => looks[op === 'delete' && status === 'deleted' ? 'stored' : status] ?? ['bad', '✕']
+
+// shownLogin returns a login of the API as people read it. To them, "unchecked" sounds like a fault.
+export const shownLogin = login => login?.replace(' (unchecked)', ' (self-reported)')
