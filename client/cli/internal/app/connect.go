@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"os"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -39,6 +38,10 @@ func (g *Flags) Connect(ctx context.Context) (*client.Client, error) {
 // reach a stranger. If the handshake fails, Dial tries again with the built-in example, which has no login file.
 func Dial[T any](ctx context.Context, g *Flags,
 	connect func(context.Context, *configs.Config, client.Options) (T, error)) (none T, _ error) {
+	if g.UsesURLVariable() && g.hasDialedURL != nil {
+		g.hasDialedURL.Store(true)
+	}
+
 	if c, o, ok := g.pinnedDefault(); ok {
 		if conn, err := connect(ctx, c, o); !failedHandshake(err) {
 			return conn, err
@@ -125,7 +128,7 @@ func (g *Flags) ClientWithFallback(ctx context.Context) (*client.Client, error) 
 }
 
 // serversGiven reports whether the user named the NATS servers.
-func (g *Flags) serversGiven() bool { return len(g.servers) > 0 || os.Getenv("NATS_URL") != "" }
+func (g *Flags) serversGiven() bool { return len(g.namedServers()) > 0 }
 
 // WithClient returns a cobra RunE function that connects, calls work, and closes the client.
 func (g *Flags) WithClient(
@@ -217,10 +220,7 @@ func (g *Flags) requestRoute() client.Route {
 
 // ClientOptions returns the addresses, credentials and settings for connecting to the cluster of c.
 func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
-	servers := g.servers
-	if url := os.Getenv("NATS_URL"); len(servers) == 0 && url != "" {
-		servers = []string{url}
-	}
+	servers := g.namedServers()
 	if len(servers) == 0 {
 		servers = Dialable(c).Servers()
 	}

@@ -203,3 +203,36 @@ func TestDial_FrozenServerIsTriedOnce(t *testing.T) {
 		}
 	}
 }
+
+// nats.go returns the error of the last server that it tries. That must not hide the handshake that has failed.
+func TestDial_ServerThatIsOffHidesNoHandshake(t *testing.T) {
+	plain, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer plain.Close()
+	serving.Go(func() {
+		for conn, err := plain.Accept(); err == nil; conn, err = plain.Accept() {
+			fmt.Fprint(conn, "INFO {}\r\n")
+			conn.Close()
+		}
+	})
+	frozen, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer frozen.Close()
+
+	c := createCluster(t)
+	g := Flags{ConfigFile: c.File, foundFile: c.File, servers: []string{plain.Addr().String(), frozen.Addr().String()}}
+	g.setTimeout(time.Minute)
+	o, err := g.ClientOptions(c)
+	if err == nil {
+		_, err = g.connect(t.Context(), c, o)
+	}
+	if !failedHandshake(err) {
+		t.Errorf("got %v; want a failed handshake", err)
+	}
+}

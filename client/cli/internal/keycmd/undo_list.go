@@ -60,7 +60,7 @@ func (f *undoFlags) print(a *app.App, list []client.Operation) {
 func authorColumns(list []client.Operation) []string {
 	var loginWidth, kindWidth int
 	for _, op := range list {
-		login, kind := op.Author.Columns()
+		login, kind := shownAuthor(op.Author)
 		loginWidth = max(loginWidth, len(login))
 		kindWidth = max(kindWidth, len(kind))
 	}
@@ -73,7 +73,7 @@ func authorColumns(list []client.Operation) []string {
 	}
 	var rows []string
 	for _, op := range list {
-		login, kind := op.Author.Columns()
+		login, kind := shownAuthor(op.Author)
 		rows = append(rows, pad(login, loginWidth)+pad(kind, kindWidth))
 	}
 	return rows

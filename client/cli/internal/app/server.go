@@ -1,0 +1,115 @@
+package app
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"dht/configs"
+	"dht/events"
+)
+
+// A server that the user names may belong to another cluster than the default cluster file, above all if NATS_URL was
+// set for another program. Most commands then use only the server; see [Dial]. This file serves those that need the
+// cluster file too, and must not mix the two clusters.
+
+// urlVariable names NATS servers, as --server does.
+const urlVariable = "NATS_URL"
+
+// namedServers returns the NATS servers that the user has named, if any.
+func (g *Flags) namedServers() []string {
+	if url := os.Getenv(urlVariable); len(g.servers) == 0 && url != "" && !g.ignoresURL {
+		return []string{url}
+	}
+	return g.servers
+}
+
+// UsesURLVariable reports whether NATS_URL chooses the server.
+func (g *Flags) UsesURLVariable() bool { return g.TCP == "" && len(g.servers) == 0 && g.serversGiven() }
+
+// IgnoreServer makes later connections use the addresses in the cluster file, whichever server the user has named.
+func (g *Flags) IgnoreServer() {
+	g.servers = nil
+	g.TCP = ""
+	g.ignoresURL = true
+}
+
+// LoadOwnConfig is like [Flags.LoadConfig], for a command that uses both the file and the running nodes. It fails if
+// the user has named only a server, unless that belongs to the file's cluster.
+func (g *Flags) LoadOwnConfig(ctx context.Context) (*configs.Config, error) {
+	c, err := g.LoadConfig()
+	if err != nil || !g.NamesOnlyServer() {
+		return c, err
+	}
+
+	if err := g.CheckServer(ctx, c); err != nil {
+		return nil, WithAdvice(err, "nothing was changed: "+g.ServerAdvice())
+	}
+	return c, nil
+}
+
+// ServerAdvice says how to make the named server and the cluster file agree.
+func (g *Flags) ServerAdvice() string {
+	if g.UsesURLVariable() {
+		return "unset " + urlVariable + ", or pass the cluster file of that server with -c"
+	}
+	return "omit " + g.serverSource() + ", or pass the cluster file of that server with -c"
+}
+
+// serverSource returns the flag or variable that has named the server.
+func (g *Flags) serverSource() string {
+	switch {
+	case g.TCP != "":
+		return "--tcp"
+	case g.UsesURLVariable():
+		return urlVariable
+	}
+	return "--server"
+}
+
+// CheckServer returns an error unless the named server belongs to the cluster of c. It does if c lists its address, or
+// if a node of that cluster responds there. The example stands for any cluster.
+func (g *Flags) CheckServer(ctx context.Context, c *configs.Config) error {
+	if g.IsExample() || g.namesListedServer(c) {
+		return nil
+	}
+	o, err := g.ClientOptions(c)
+	if err != nil {
+		return nil // the caller's own connection reports that
+	}
+
+	conn, err := g.connect(ctx, c, o)
+	if err == nil {
+		defer conn.Close()
+		_, err = conn.Map(ctx)
+	}
+	if !errors.Is(err, events.ErrUnreachable) && !errors.Is(err, events.ErrWrongCluster) {
+		return nil
+	}
+	return fmt.Errorf("the server of %s does not answer for the cluster %s of %s: %w", g.serverSource(), c.Name, c.File,
+		WithoutAdvice(err))
+}
+
+// namesListedServer reports whether c lists every address that the user has named.
+func (g *Flags) namesListedServer(c *configs.Config) bool {
+	c = Dialable(c)
+	if g.TCP != "" {
+		return slices.ContainsFunc(c.Nodes, func(n configs.Node) bool { return n.Reached().TCP == g.TCP })
+	}
+
+	named := strings.Split(strings.Join(g.namedServers(), ","), ",")
+	return !slices.ContainsFunc(named, func(url string) bool { return !slices.Contains(c.Servers(), url) })
+}
+
+// explainServer adds to the text of err that NATS_URL has chosen the server, if that may be the cause.
+func (g *Flags) explainServer(err error, text string) string {
+	isOfServer := errors.Is(err, events.ErrUnreachable) || errors.Is(err, events.ErrWrongCluster) ||
+		errors.Is(err, events.ErrPermission)
+	if !isOfServer || g.hasDialedURL == nil || !g.hasDialedURL.Load() || strings.Contains(text, urlVariable) {
+		return text
+	}
+	return text + " (" + urlVariable + " has chosen the server)"
+}
