@@ -133,7 +133,7 @@ func TestRead_INIDialects(t *testing.T) {
 func TestRead_EnvReferences(t *testing.T) {
 	const warning = " ?did not expand the $ reference in line 1; .* keep it"
 	checkReads(t, client.ReadOptions{}, map[string]string{
-		"A=$B/x\nC=$B":  "A=$B/x C=$B" + warning,
+		"A=$B/x\nC=$B":  "A=$B/x C=$B" + warning + " ?did not expand the $ reference in line 2; .* keep it",
 		`A="x ${B:-1}"`: "A=x ${B:-1}" + warning,
 		`A=$(id)`:       "A=$(id)" + warning,
 		`A='$B'`:        "A=$B",
