@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -48,7 +49,8 @@ func (c *Channels) Listen(handle func(channel, message []byte), lost func(why st
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	if c.Node != nil {
-		l.tally.start(c.awaitNodes(conn))
+		// Heartbeats cover the nodes that do not respond, and the processes that have ended.
+		l.tally.start(slices.Concat(c.announced(), c.awaitNodes(conn)))
 		running.Go(func() { l.compareHeartbeats(ctx) })
 	}
 	return func() {
@@ -72,21 +74,31 @@ func (l *listener) receive(m *nats.Msg) {
 
 	l.handle(l.channels.subjects.ChannelOf(m.Subject), m.Data)
 	if lost {
-		l.lost("published messages were lost on the way from another node")
+		l.lost(lostOnTheWay)
 	}
+}
+
+// announced returns what each node has last announced to have published.
+func (c *Channels) announced() (list []members.Published) {
+	for _, name := range c.Node.Members().View().Names() {
+		list = append(list, c.Node.Members().Published(name))
+	}
+	return list
 }
 
 // compareHeartbeats reports the messages that the other nodes have announced and that do not arrive, until ctx is done.
 func (l *listener) compareHeartbeats(ctx context.Context) {
 	node := l.channels.Node
 	for sleep.For(ctx, node.UntilHeartbeat()) == nil {
-		for _, name := range node.Members().View().Names() {
-			if l.tally.compare(node.Members().Published(name), node.Clock.Now(), l.channels.timeout()) {
-				l.lost("messages that were published on " + name + " have not arrived")
+		for _, announced := range l.channels.announced() {
+			if l.tally.compare(announced, node.Clock.Now(), l.channels.timeout()) {
+				l.lost(lostOnTheWay)
 			}
 		}
 	}
 }
+
+const lostOnTheWay = "published messages were lost on the way from another node"
 
 // numberHeader is the header that numbers a node's messages. Its value is the ID of the process, a space, and the
 // number.
@@ -113,8 +125,7 @@ func parseNumber(text string) (p members.Published, ok bool) {
 // longer.
 const confirmSubscriptionTimeout = time.Second
 
-// awaitNodes makes a round trip to each node that is up, and returns what the nodes have published until then. For a
-// node that does not respond, that is what it has announced last.
+// awaitNodes makes a round trip to each node that is up, and returns what the nodes report to have published until then.
 //
 // A NATS server forwards a subscription before it reads the connection's next message, and over the same route or leaf
 // link. A node's response therefore proves that its server, and each one on the way, has all earlier subscriptions of
@@ -127,7 +138,6 @@ func (c *Channels) awaitNodes(conn *nats.Conn) []members.Published {
 	published := make([]members.Published, len(names))
 	var requests sync.WaitGroup
 	for i, name := range names {
-		published[i] = table.Published(name)
 		if name == c.Node.Name || !c.isUp(name) {
 			continue
 		}

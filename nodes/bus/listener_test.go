@@ -52,7 +52,8 @@ func TestChannels_ReportLostMessages(t *testing.T) {
 			t.Helper()
 			<-time.After(after)
 			if len(sizes) != messages || len(losses) != lost {
-				t.Fatalf("%s: %d messages and %d losses so far, want %d and %d", what, len(sizes), len(losses), messages, lost)
+				t.Fatalf("%s: %d messages and %d losses so far, want %d and %d", what, len(sizes), len(losses),
+					messages, lost)
 			}
 		}
 
@@ -72,6 +73,25 @@ func TestChannels_ReportLostMessages(t *testing.T) {
 		mac.CountPublished()
 		stopMac()
 		want("the last message before a stop", time.Minute, 4, 3)
+	})
+}
+
+// The table keeps what a node has published before its restart. A later subscription has not missed that.
+func TestChannels_IgnoreAnEarlierProcess(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, _ := inProcess(t)
+		conn, linux, _, _ := pair(t, dial)
+		earlier := events.Beat{Node: "mac", Run: events.Version{1}, Map: linux.Map().ID(), Published: 5}
+		linux.HandleHeartbeat(earlier, events.PathNATS)
+		<-time.After(time.Minute)
+		if got := linux.Members().Published("mac"); got.Count != 5 {
+			t.Fatalf("the table has %v, want the count of the earlier process", got)
+		}
+
+		_, losses := listenTo(t, channelsOf(t, conn, linux))
+		if <-time.After(time.Minute); len(losses) > 0 {
+			t.Errorf("got the loss %q, want none", <-losses)
+		}
 	})
 }
 
