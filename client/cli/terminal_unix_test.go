@@ -61,6 +61,23 @@ func (w *workspace) terminalOutput(env string, args ...string) string {
 	return s.all
 }
 
+// A value from an unexpected cluster would mislead, so this note is printed beside data too.
+func TestTerminal_NamesAnotherCluster(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	c.dht("put", "k", "v")
+
+	c.env = append(c.env, "DHT_CONFIG=", "XDG_CONFIG_HOME="+filepath.Join(c.dir, "config"))
+	c.dht("init", "home", "one=127.0.0.1")
+	got := c.terminalOutput("NATS_URL="+c.ports.Replace("127.0.0.1:4222"), "get", "k")
+	if want := `this is the cluster "three"`; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 // TestTerminal_Values checks that control characters in a value are escaped for a terminal, and passed unchanged to a
 // pipe.
 func TestTerminal_Values(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -39,5 +40,7 @@ func TestDialNATS_WrongPasswordAndStaleAddress(t *testing.T) {
 	_, err = DialNATS(t.Context(), []string{l.Addr().String()}, []nats.Option{nats.Timeout(time.Minute)}, time.Minute)
 	if !errors.Is(err, events.ErrPermission) {
 		t.Errorf("got %v, want %v", err, events.ErrPermission)
+	} else if text := err.Error(); !strings.Contains(text, "Options.User") || strings.Contains(text, "NATS_USER") {
+		t.Errorf("got %q, want advice on what the library reads", text)
 	}
 }

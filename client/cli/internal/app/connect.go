@@ -232,14 +232,14 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
 
-	// If the user has a cluster file, the cluster must have the name in that file. With the built-in example, another
-	// name only causes a note.
+	// If the user has a cluster file, the cluster must have the name in that file. With the built-in example, a name
+	// other than its own or the default cluster's only causes a note.
 	if c.File != configs.Default {
 		o.Cluster = c.Name
 		return o, nil
 	}
 	o.Met = func(cluster string) {
-		if cluster != c.Name && g.OnClusterName != nil {
+		if g.OnClusterName != nil && (cluster != c.Name || !g.isDefaultCluster(cluster)) {
 			g.OnClusterName(cluster)
 		}
 	}

@@ -46,7 +46,7 @@ func (g *Flags) LoadOwnConfig(ctx context.Context) (*configs.Config, error) {
 	}
 
 	if err := g.CheckServer(ctx, c); err != nil {
-		return nil, WithAdvice(err, "nothing was changed: "+g.ServerAdvice())
+		return nil, WithAdvice(err, g.ServerAdvice())
 	}
 	return c, nil
 }
@@ -89,8 +89,8 @@ func (g *Flags) CheckServer(ctx context.Context, c *configs.Config) error {
 	if !errors.Is(err, events.ErrUnreachable) && !errors.Is(err, events.ErrWrongCluster) {
 		return nil
 	}
-	return fmt.Errorf("the server of %s does not answer for the cluster %s of %s: %w", g.serverSource(), c.Name, c.File,
-		WithoutAdvice(err))
+	return fmt.Errorf("the server of %s does not seem to belong to the cluster %s of %s: %w", g.serverSource(), c.Name,
+		c.File, WithoutAdvice(err))
 }
 
 // namesListedServer reports whether c lists every address that the user has named.
@@ -102,6 +102,12 @@ func (g *Flags) namesListedServer(c *configs.Config) bool {
 
 	named := strings.Split(strings.Join(g.namedServers(), ","), ",")
 	return !slices.ContainsFunc(named, func(url string) bool { return !slices.Contains(c.Servers(), url) })
+}
+
+// isDefaultCluster reports whether the default cluster file has the given name, or is unreadable.
+func (g *Flags) isDefaultCluster(name string) bool {
+	c, err := g.LoadConfig()
+	return err != nil || c.Name == name
 }
 
 // explainServer adds to the text of err that NATS_URL has chosen the server, if that may be the cause.
