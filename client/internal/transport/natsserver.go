@@ -16,6 +16,8 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events/link"
+	"dht/events/util/chans"
+	"dht/events/util/dial"
 )
 
 // This file chooses the NATS server to connect to, by a race in which the first to respond wins. It also measures the
@@ -116,49 +118,23 @@ type dialed struct {
 }
 
 // race dials servers in order, without waiting for slow ones, and returns the first that responds.
-func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Duration) (winner dialed, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-
-	results := make(chan dialed, len(servers))
-	next := 0
-	canDialNext := func() bool { return winner.conn == nil && next < len(servers) }
-
-	// Each pass starts one more dial, and waits for a result or for the head start to pass. The loop goes on until all
-	// dials have ended, so that the losers' connections are closed.
-	for running := 0; running > 0 || canDialNext(); {
-		var due <-chan time.Time
-		if canDialNext() {
-			index := next
-			go func() { results <- d.reach(ctx, index, servers[index], timeout) }()
-			next++
-			running++
-			due = time.After(headStart)
-		}
-
-		select {
-		case <-due:
-		case r := <-results:
-			running--
-			switch {
-			case r.err != nil && strings.Contains(r.err.Error(), "connection refused"):
-				err = nats.ErrNoServers // as nats.go reports it
-			case r.err != nil:
-				err = cmp.Or(err, r.err)
-			case winner.conn == nil:
-				winner = r
-				cancel()
-			default:
-				_ = r.conn.Close()
-			}
+func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Duration) (_ dialed, failure error) {
+	try := func(ctx context.Context, i int) (dialed, error) {
+		r := d.reach(ctx, i, servers[i], timeout)
+		return r, r.err
+	}
+	for r, err := range dial.Staggered(ctx, len(servers), headStart, try, func(r dialed) { _ = r.conn.Close() }) {
+		switch {
+		case err == nil:
+			d.observe(r.roundTrip)
+			return r, nil
+		case strings.Contains(err.Error(), "connection refused"):
+			failure = nats.ErrNoServers // as nats.go reports it
+		default:
+			failure = cmp.Or(failure, err)
 		}
 	}
-
-	if winner.conn == nil {
-		return winner, err
-	}
-	d.observe(winner.roundTrip)
-	return winner, nil
+	return dialed{}, failure
 }
 
 // reach dials a server and waits for the first byte of its greeting. An accepted connection alone proves little: a
@@ -246,7 +222,7 @@ func (p *serverPinger) ping() <-chan struct{} {
 
 	p.answered = make(chan struct{})
 	p.sent = time.Now()
-	signal(p.recheck)
+	chans.Signal(p.recheck)
 	p.background.Go(func() {
 		ctx, cancel := context.WithTimeout(p.ctx, link.MaxWait)
 		defer cancel()

@@ -47,8 +47,6 @@ type attempt struct {
 // race dials addrs in order, without waiting for slow ones. It returns the first success, or else a failure. Among
 // failures it prefers "connection refused", because that error shows that the host is up.
 func race(ctx context.Context, addrs []string, timeout time.Duration) (result attempt) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	dialer := net.Dialer{}
 	if timeout > 0 {
 		dialer.Deadline = time.Now().Add(timeout)
@@ -57,36 +55,17 @@ func race(ctx context.Context, addrs []string, timeout time.Duration) (result at
 	// A short timeout is divided, so that every address gets its turn.
 	delay := min(headStart, timeout/time.Duration(len(addrs)))
 
-	// The loop waits for every dial that it has started, and closes the connections that come too late.
-	attempts := make(chan attempt)
-	canDialNext := func() bool { return result.conn == nil && len(addrs) > 0 }
-	for running := 0; running > 0 || canDialNext(); {
-		var due <-chan time.Time
-		if canDialNext() {
-			go func(addr string) {
-				start := time.Now()
-				conn, err := dialer.DialContext(ctx, "tcp", addr)
-				attempts <- attempt{conn, time.Since(start), err}
-			}(addrs[0])
-			addrs = addrs[1:]
-			running++
-			due = time.After(delay)
+	try := func(ctx context.Context, i int) (attempt, error) {
+		start := time.Now()
+		conn, err := dialer.DialContext(ctx, "tcp", addrs[i])
+		return attempt{conn, time.Since(start), err}, err
+	}
+	for a, err := range Staggered(ctx, len(addrs), delay, try, func(a attempt) { _ = a.conn.Close() }) {
+		if err == nil {
+			return a
 		}
-
-		select {
-		case <-due:
-		case a := <-attempts:
-			running--
-			switch {
-			case a.err == nil && result.conn == nil:
-				result = a
-				cancel()
-			case a.err == nil:
-				_ = a.conn.Close()
-			case result.conn == nil && !errors.Is(result.err, syscall.ECONNREFUSED):
-				// Keep the latest failure, unless an earlier one was "connection refused".
-				result = a
-			}
+		if !errors.Is(result.err, syscall.ECONNREFUSED) {
+			result = a
 		}
 	}
 	return result

@@ -13,6 +13,7 @@ import (
 	"dht/client/cli/doctor"
 	"dht/configs"
 	"dht/events"
+	"dht/events/util/dial"
 	"dht/nodes/placement"
 )
 
@@ -150,46 +151,12 @@ const headStart = 100 * time.Millisecond
 // connectAny connects to the first node of c that responds over TCP. It begins with those on this machine, and starts
 // the next attempt when one has failed, or after headStart.
 func connectAny(ctx context.Context, c *configs.Config, o client.Options) (conn *client.Client, err error) {
-	type attempt struct {
-		conn *client.Client
-		err  error
-	}
-
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	results := make(chan attempt)
-	decided := false
-	untried := tcpAddrs(ctx, c)
-	canDialNext := func() bool { return !decided && len(untried) > 0 }
-	// Wait for all attempts, so that the connections of the losers are closed.
-	for running := 0; running > 0 || canDialNext(); {
-		var due <-chan time.Time
-		if canDialNext() {
-			go func(addr string) {
-				conn, err := client.ConnectTCP(ctx, addr, o)
-				results <- attempt{conn, err}
-			}(untried[0])
-			untried = untried[1:]
-			running++
-			due = time.After(headStart)
-		}
-
-		select {
-		case <-due:
-		case r := <-results:
-			running--
-			switch {
-			case !decided:
-				conn = r.conn
-				err = r.err
-				// A node of another cluster ends the search too.
-				decided = r.err == nil || errors.Is(r.err, events.ErrWrongCluster)
-			case r.err == nil:
-				_ = r.conn.Close()
-			}
-			if decided {
-				cancel()
-			}
+	addrs := tcpAddrs(ctx, c)
+	try := func(ctx context.Context, i int) (*client.Client, error) { return client.ConnectTCP(ctx, addrs[i], o) }
+	for conn, err = range dial.Staggered(ctx, len(addrs), headStart, try, func(c *client.Client) { _ = c.Close() }) {
+		// A node of another cluster ends the search too.
+		if err == nil || errors.Is(err, events.ErrWrongCluster) {
+			break
 		}
 	}
 	return conn, err
