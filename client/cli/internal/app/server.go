@@ -53,10 +53,7 @@ func (g *Flags) LoadOwnConfig(ctx context.Context) (*configs.Config, error) {
 
 // ServerAdvice says how to make the named server and the cluster file agree.
 func (g *Flags) ServerAdvice() string {
-	if g.UsesURLVariable() {
-		return "unset " + urlVariable + ", or pass the cluster file of that server with -c"
-	}
-	return "omit " + g.serverSource() + ", or pass the cluster file of that server with -c"
+	return "run the command without " + g.serverSource() + ", or pass the cluster file of that server with -c"
 }
 
 // serverSource returns the flag or variable that has named the server.
