@@ -10,6 +10,7 @@ import (
 	"dht/client/internal/transport"
 	"dht/events"
 	"dht/events/link"
+	"dht/events/util/chans"
 )
 
 // This file has two special cases of a broadcast get: a value that is too long for every owner to send it, and a get
@@ -103,10 +104,7 @@ func (br broadcastRoute) sendEarly(ctx context.Context, r events.Request, o *opt
 	go func() {
 		defer close(e.done)
 		_, _ = bus.Ask(ctx, "", m, func(reply []byte) bool { // after an error the get is sent normally
-			select {
-			case e.replies <- bytes.Clone(reply):
-			default:
-			}
+			chans.TrySend(e.replies, bytes.Clone(reply))
 			return false
 		})
 	}()

@@ -11,6 +11,7 @@ import (
 
 	"dht/events"
 	"dht/events/link"
+	"dht/events/util/times"
 	"dht/nodes/tcp/mux"
 )
 
@@ -166,7 +167,7 @@ func deadlineOf(requests []*busRequest) (deadline time.Time, patient bool) {
 	now := time.Now()
 	patient = true
 	for _, r := range requests {
-		deadline = later(deadline, cmp.Or(r.until, now.Add(DefaultTimeout)))
+		deadline = times.Later(deadline, cmp.Or(r.until, now.Add(DefaultTimeout)))
 		patient = patient && r.until.IsZero()
 	}
 	if patient {

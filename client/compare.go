@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/placement"
 )
 
@@ -260,7 +261,7 @@ func (v *view) apply(c Change, overrule bool) bool {
 	case lacksValue(&c, v.o.Values): // it was too long to request when it was listed, and has shrunk since
 		// Have the value fetched later.
 		v.toFetch[string(c.Key)] = true
-		signal(v.work)
+		chans.Signal(v.work)
 		return true
 	}
 	return v.set(c)

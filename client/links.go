@@ -157,20 +157,6 @@ func (c *Client) rankOwners(m *placement.Map, owners []string, write bool) []str
 	return slices.SortedStableFunc(slices.Values(owners), func(a, b string) int { return rank[a] - rank[b] })
 }
 
-func earlier(t, u time.Time) time.Time {
-	if t.Before(u) {
-		return t
-	}
-	return u
-}
-
-func later(t, u time.Time) time.Time {
-	if t.After(u) {
-		return t
-	}
-	return u
-}
-
 // upFirst returns owners with those that are up first, and otherwise in the same order.
 func (c *Client) upFirst(owners []string) []string {
 	up := make([]string, 0, 2*len(owners))

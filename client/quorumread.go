@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dht/events/quorum"
+	"dht/events/util/times"
 	"dht/nodes/tcp/mux"
 )
 
@@ -72,7 +73,7 @@ func (qr *quorumRead) confirms(ctx context.Context, t *attempt) bool {
 
 	// Repeating the get would take about as long as the first owner has taken, so a witness gets at least that time.
 	now := time.Now()
-	until := earlier(now.Add(max(witnessGrace, now.Sub(t.sent))), get.deadline)
+	until := times.Earlier(now.Add(max(witnessGrace, now.Sub(t.sent))), get.deadline)
 	for _, w := range qr.witnesses {
 		reply := w.nextReply(ctx, until)
 		if reply == nil {

@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/events/link"
+	"dht/events/util/times"
 )
 
 // wait decides when to give up a request that goes through the [Transport], and then cancels its context.
@@ -168,7 +169,7 @@ func (w *wait) renewDeadline(now time.Time) time.Time {
 	if now.Before(w.sent.Add(transfer)) {
 		w.progress = now
 	}
-	w.progress = later(w.progress, congestedAt(c.transport))
+	w.progress = times.Later(w.progress, congestedAt(c.transport))
 
 	timeout := c.links.Timeout(DefaultTimeout, nodes...)
 	end := w.progress.Add(timeout)
@@ -184,7 +185,7 @@ func (w *wait) renewDeadline(now time.Time) time.Time {
 	// with a slow disk still shows signs of life, and the cluster's timeout allows for its disk.
 	lost := w.progress.Add(2 * c.links.ClusterTimeout(DefaultTimeout))
 	aliveUntil := c.links.Heard(nodes).Add(timeout)
-	return later(end, earlier(aliveUntil, lost))
+	return times.Later(end, times.Earlier(aliveUntil, lost))
 }
 
 // congestedAt returns the last time at which the connection to the server was known to be working off a backlog.

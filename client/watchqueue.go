@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/feed"
 )
 
@@ -84,7 +85,7 @@ func (q *watchQueue) push(item watchItem) bool {
 
 	q.appendItem(item)
 	q.bytes += len(item.change.Key) + len(item.change.Value)
-	signal(q.filled)
+	chans.Signal(q.filled)
 	return true
 }
 
@@ -122,7 +123,7 @@ func (q *watchQueue) addLoss(l feed.Loss) {
 		return
 	}
 	q.appendItem(watchItem{err: &LostError{Events: l.Changes, Why: l.Why}})
-	signal(q.filled)
+	chans.Signal(q.filled)
 }
 
 // combine queues c, and returns false if the queue is full. If a change of the same key is queued, c replaces it and
@@ -158,7 +159,7 @@ func (q *watchQueue) addMarker(c Change) {
 	}
 
 	q.appendItem(watchItem{change: c})
-	signal(q.filled)
+	chans.Signal(q.filled)
 }
 
 // undoesLastMarker reports whether the queue ends in two markers, of which the first is like c and is not postponed.
@@ -237,15 +238,7 @@ func (q *watchQueue) shift() (item watchItem) {
 
 	q.bytes -= len(item.change.Key) + len(item.change.Value)
 	if len(q.items) <= maxQueuedChanges/2 && q.bytes <= q.maxBytes/2 {
-		signal(q.drained)
+		chans.Signal(q.drained)
 	}
 	return item
-}
-
-// signal wakes the receiver of c without blocking. c must have a buffer of one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"dht/events/util/times"
 )
 
 // Calendar is the expiry clock: a value has expired when this clock has reached its expiry time.
@@ -183,9 +185,7 @@ func (c *Calendar) Begin(others []time.Time, notBefore time.Time) {
 		}
 	}
 
-	if notBefore.After(date) {
-		date = notBefore
-	}
+	date = times.Later(date, notBefore)
 	c.BeginAt(date)
 }
 

@@ -20,6 +20,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"dht/events/util/chans"
 )
 
 const (
@@ -169,7 +171,7 @@ func (f *Files) certificate() *tls.Certificate {
 
 // Reload rereads the node's certificate now.
 func (f *Files) Reload() error {
-	defer signal(f.reloaded)
+	defer chans.Signal(f.reloaded)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.read()
@@ -182,14 +184,6 @@ func (f *Files) Reloaded() <-chan struct{} { return f.reloaded }
 func (f *Files) HasAuthorityKey() bool {
 	_, err := os.Stat(f.path(caKeyFile))
 	return err == nil
-}
-
-// signal notifies the receiver of c, unless a notification is pending.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Server returns the config for a listener on which users log in with a password, and nodes with a certificate.

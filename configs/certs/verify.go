@@ -11,6 +11,9 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"dht/events/util/chans"
+	"dht/events/util/times"
 )
 
 // ErrRevoked reports a certificate whose key was revoked.
@@ -66,7 +69,7 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 // now, an expired certificate thus passes too.
 func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, error) {
 	o := x509.VerifyOptions{Intermediates: x509.NewCertPool(), DNSName: anyNode,
-		CurrentTime: later(now, f.ca.Load().notBefore)}
+		CurrentTime: times.Later(now, f.ca.Load().notBefore)}
 
 	chain := make([]*x509.Certificate, len(raw))
 	for i, der := range raw {
@@ -80,7 +83,7 @@ func (f *Files) verifyChain(raw [][]byte, now time.Time) (*x509.Certificate, err
 			f.adopt(c)
 			o.Intermediates.AddCert(c)
 		}
-		o.CurrentTime = later(o.CurrentTime, c.NotBefore)
+		o.CurrentTime = times.Later(o.CurrentTime, c.NotBefore)
 	}
 
 	o.Roots = f.ca.Load().pool
@@ -102,7 +105,7 @@ func (f *Files) admit(c *x509.Certificate) error {
 	}
 	if _, known := f.seen[id]; !known {
 		f.seen[id] = name
-		signal(f.newKey)
+		chans.Signal(f.newKey)
 	}
 	return nil
 }

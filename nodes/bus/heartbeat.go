@@ -6,6 +6,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/util/chans"
 )
 
 // isLeaf reports whether this node's heartbeat interval is so long that the heartbeats of other nodes would keep it
@@ -74,4 +75,4 @@ func (s *Server) Probe(name string) { s.scheduleQuery(name) }
 
 // scheduleQuery queues a query without blocking. If the queue is full, the query is dropped, and the next heartbeat of
 // the named node schedules it again.
-func (s *Server) scheduleQuery(name string) { trySend(s.toQuery, name) }
+func (s *Server) scheduleQuery(name string) { chans.TrySend(s.toQuery, name) }

@@ -8,6 +8,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/access"
 	"dht/nodes/feed"
 )
@@ -148,15 +149,7 @@ func (p *Publisher) countLost(n int64) {
 }
 
 // signal puts a token into c without blocking, unless one is there already.
-func signal(c chan<- struct{}) { trySend(c, struct{}{}) }
-
-// trySend sends v on c, or drops it if c is full.
-func trySend[T any](c chan<- T, v T) {
-	select {
-	case c <- v:
-	default:
-	}
-}
+func signal(c chan<- struct{}) { chans.Signal(c) }
 
 // run publishes queued events until gone is closed.
 func (p *Publisher) run(gone <-chan struct{}) {

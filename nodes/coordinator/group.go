@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/peers"
 	"dht/nodes/placement"
 )
@@ -210,10 +211,7 @@ func (g *group) complete(answers []events.Answer, err error) {
 	g.answered.Store(true)
 	g.releaseWrites()
 	if b := g.batch; b.outstanding.Add(-1) == 0 {
-		select {
-		case b.wake <- struct{}{}:
-		default:
-		}
+		chans.Signal(b.wake)
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/access"
 )
 
@@ -209,16 +210,8 @@ func (p *pusher) add(text []byte, limit int) bool {
 	if fits {
 		p.unread = append(p.unread, text...)
 	}
-	signal(p.wake)
+	chans.Signal(p.wake)
 	return fits
-}
-
-// signal puts a token into c, unless it has one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // run calls flush whenever there is something to write, until the pusher is closed. It disconnects the client if flush

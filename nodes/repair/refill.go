@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/times"
 )
 
 // Refill copies the node's records from the others, if its data directory is new. It needs all partners, which are the
@@ -168,15 +169,11 @@ func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (pro
 		// An older release does not report its clock in Before. But it accepts no version that is more than MaxAhead in
 		// the future, so that limit serves as the bound.
 		partnerClock := cmp.Or(last.Before, events.LastAt(r.Node.Clock.Now().Add(events.MaxAhead)))
-		promised = later(promised, partnerClock)
+		promised = times.Later(promised, partnerClock)
 	}
 
 	if err != nil || !anyPromised {
 		return events.Version{}, err
 	}
 	return promised, nil
-}
-
-func later(v, w events.Version) events.Version {
-	return slices.MaxFunc([]events.Version{v, w}, events.Version.Compare)
 }

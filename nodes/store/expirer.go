@@ -4,6 +4,8 @@ import (
 	"sync"
 	"time"
 
+	"dht/events/util/chans"
+	"dht/events/util/times"
 	"dht/nodes/store/index"
 )
 
@@ -61,9 +63,7 @@ func (e *expirer) arm(earliest time.Time) (wait time.Duration, armed bool) {
 
 	now := e.journal.options.Date()
 	at := time.UnixMilli(e.armed)
-	if at.Before(earliest) {
-		at = earliest
-	}
+	at = times.Later(at, earliest)
 	return min(at.Sub(now), expireSleep), true
 }
 
@@ -76,4 +76,4 @@ func (e *expirer) wakeIfSooner() {
 }
 
 // wake makes the expirer recompute its deadline.
-func (e *expirer) wake() { signal(e.sooner) }
+func (e *expirer) wake() { chans.Signal(e.sooner) }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"dht/events/util/chans"
 )
 
 // This file decides which writes may use the space of a full disk.
@@ -166,7 +168,7 @@ func (f *files) startReclaim() error {
 		return nil
 	}
 	f.reclaimStarted = time.Now()
-	defer signal(f.merger.urgent)
+	defer chans.Signal(f.merger.urgent)
 	return f.sealGarbage()
 }
 

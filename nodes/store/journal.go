@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/times"
 	"dht/nodes/store/archive"
 	"dht/nodes/store/index"
 	"dht/nodes/store/segment"
@@ -301,9 +302,7 @@ func (j *Journal) Forget(v events.Version) {
 // Observe raises [Journal.Newest] to v. [Log.Load] calls it for versions whose records are gone. It takes no lock:
 // after the load, the caller must hold mu.
 func (j *Journal) Observe(v events.Version) {
-	if v.Compare(j.newest) > 0 {
-		j.newest = v
-	}
+	j.newest = times.Later(j.newest, v)
 }
 
 // StandsAt reports whether the current record of key is the line at the given location in the log.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/store/segment"
 )
 
@@ -57,7 +58,7 @@ func newMerger(f *files) *merger {
 }
 
 // signal makes the merger check for work.
-func (m *merger) signal() { signal(m.wake) }
+func (m *merger) signal() { chans.Signal(m.wake) }
 
 // stopAndWait stops the merger and waits for it.
 func (m *merger) stopAndWait() {

@@ -15,6 +15,7 @@ import (
 
 	"dht/configs"
 	"dht/configs/certs"
+	"dht/events/util/times"
 )
 
 // renewBefore is how long before its expiry a certificate causes a warning.
@@ -166,9 +167,7 @@ func signed(chain, roots []*x509.Certificate) bool {
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny}, CurrentTime: chain[0].NotBefore}
 	for _, root := range roots {
 		o.Roots.AddCert(root)
-		if root.NotBefore.After(o.CurrentTime) {
-			o.CurrentTime = root.NotBefore
-		}
+		o.CurrentTime = times.Later(o.CurrentTime, root.NotBefore)
 	}
 	for _, c := range chain[1:] {
 		o.Intermediates.AddCert(c)

@@ -43,11 +43,3 @@ func (m *Message) unsent(sent int) {
 		m.Unsent()
 	}
 }
-
-// signal wakes the receiver of c without blocking. c must have a buffer of one.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}

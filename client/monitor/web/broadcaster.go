@@ -10,6 +10,7 @@ import (
 
 	"dht/client/monitor"
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/events/util/sleep"
 	"dht/nodes/access"
 )
@@ -183,10 +184,7 @@ func (h *broadcaster) tail(ctx context.Context, again chan<- struct{}) {
 			h.whileViewed(ctx, func() { h.show(l) })
 			// Poll at once, so that the status shows the change. One pending signal is enough.
 			if comesOrGoes(l) {
-				select {
-				case again <- struct{}{}:
-				default:
-				}
+				chans.Signal(again)
 			}
 			return nil
 		})

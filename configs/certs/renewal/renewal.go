@@ -45,6 +45,7 @@ import (
 	"time"
 
 	"dht/configs/certs"
+	"dht/events/util/times"
 )
 
 // Verb is the management verb that carries a renewal request.
@@ -211,9 +212,7 @@ func (r *Renewer) renew(ctx context.Context) error {
 			return fmt.Errorf("%w: on the machine with the CA key, run dht invite %s", certs.ErrRevoked, r.Name)
 		}
 		wallClocks[reply.from] = reply.Wall
-		if reply.Clock.After(latestTrusted) {
-			latestTrusted = reply.Clock
-		}
+		latestTrusted = times.Later(latestTrusted, reply.Clock)
 
 		// One peer that trusts its clock is enough to confirm this node's. Any other sends a zero Clock.
 		_ = r.Files.ConfirmTime(reply.Clock) // the journal reports a failing disk

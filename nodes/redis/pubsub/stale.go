@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"dht/events/util/chans"
 	"dht/events/util/sleep"
 	"dht/nodes/database"
 )
@@ -45,10 +46,7 @@ func (r *Registry) markStale(lost sources) {
 		sub.stale.Or(received & lost)
 	}
 
-	select {
-	case r.lossEnded <- struct{}{}:
-	default:
-	}
+	chans.Signal(r.lossEnded)
 }
 
 // disconnectStale disconnects the stale subscribers until ctx is done. A round that comes too soon is postponed rather

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/store/segment"
 )
 
@@ -56,12 +57,7 @@ func (c *compactor) wrote(n int) {
 	}
 }
 
-func (c *compactor) signal() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
+func (c *compactor) signal() { chans.Signal(c.wake) }
 
 func (c *compactor) run() {
 	tick := time.NewTicker(compactEvery)

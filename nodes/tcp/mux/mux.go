@@ -40,6 +40,7 @@ import (
 
 	"dht/events"
 	"dht/events/link"
+	"dht/events/util/chans"
 	"dht/nodes/tcp/resp"
 )
 
@@ -208,7 +209,7 @@ func (c *Conn) Send(r Request, to Receiver) (number uint64, err error) {
 	more := len(c.out) > 0 && !c.writing
 	c.mu.Unlock()
 	if more {
-		c.wakeWriter()
+		chans.Signal(c.wake)
 	}
 	return number, nil
 }
@@ -245,13 +246,6 @@ func (c *Conn) Heard() time.Time {
 	return c.heard
 }
 
-func (c *Conn) wakeWriter() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
-}
-
 // Run serves conn, whose handshake must be complete, until it fails. It then closes conn, completes all pending
 // requests, and returns the cause. ordered selects the protocol of nodes without numbered requests.
 func (c *Conn) Run(conn net.Conn, ordered bool) error {
@@ -279,7 +273,7 @@ func (c *Conn) Run(conn net.Conn, ordered bool) error {
 	c.early = nil
 	c.mu.Unlock()
 
-	c.wakeWriter()
+	chans.Signal(c.wake)
 	_ = conn.SetReadDeadline(time.Now().Add(idleFor))
 
 	var writer sync.WaitGroup

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"dht/events/link"
+	"dht/events/util/times"
 )
 
 // A fixed timeout would fail on a slow link, where a request may wait behind a long message. So signs of progress
@@ -82,13 +83,13 @@ func (w *waiting) schedule(a activity, estimate *link.Estimate) (overdue, ping t
 		timeout = estimate.WriteTimeout(w.timeout)
 	}
 
-	since := later(w.sent, a.transferDueBy)
+	since := times.Later(w.sent, a.transferDueBy)
 	if w.mode == whileProgress {
-		return earlier(w.extend(since.Add(timeout), a.heard, timeout/2), limit), time.Time{}
+		return times.Earlier(w.extend(since.Add(timeout), a.heard, timeout/2), limit), time.Time{}
 	}
 
-	since = later(since, a.heard)
-	return earlier(since.Add(timeout), limit), since.Add(timeout / 2)
+	since = times.Later(since, a.heard)
+	return times.Earlier(since.Add(timeout), limit), since.Add(timeout / 2)
 }
 
 // extend postpones the end of a timeout until pause after the last bytes have arrived, by at most maxLate. Bytes that
@@ -97,21 +98,7 @@ func (w *waiting) extend(end, heard time.Time, pause time.Duration) time.Time {
 	if !heard.After(w.sent) {
 		return end
 	}
-	return earlier(later(end, heard.Add(pause)), end.Add(maxLate))
-}
-
-func later(t, u time.Time) time.Time {
-	if t.After(u) {
-		return t
-	}
-	return u
-}
-
-func earlier(t, u time.Time) time.Time {
-	if t.Before(u) {
-		return t
-	}
-	return u
+	return times.Earlier(times.Later(end, heard.Add(pause)), end.Add(maxLate))
 }
 
 // sweepBy makes sure that sweep runs no later than at t. The caller holds mu.
@@ -173,17 +160,17 @@ func (c *Conn) removeOverdue(now time.Time, nodeSilent bool) (overdue []Receiver
 			overdue = append(overdue, w.to)
 			silent = silent || c.isSilent(&w, credited, now)
 		case pingAt.After(now):
-			next = earlier(next, earlier(pingAt, end))
+			next = times.Earlier(next, times.Earlier(pingAt, end))
 		case !pingAt.IsZero():
 			ping = true
-			next = earlier(next, earlier(now.Add(w.timeout/2), end))
+			next = times.Earlier(next, times.Earlier(now.Add(w.timeout/2), end))
 		default:
-			next = earlier(next, end)
+			next = times.Earlier(next, end)
 		}
 
 		// Poll during any transfer, credited or not. It may end, and the node may fall silent or recover, at any time.
 		if !c.activity.transferDueBy.IsZero() {
-			next = earlier(next, now.Add(transferPoll))
+			next = times.Earlier(next, now.Add(transferPoll))
 		}
 	}
 
@@ -199,7 +186,7 @@ func (c *Conn) removeOverdue(now time.Time, nodeSilent bool) (overdue []Receiver
 
 // isSilent reports whether the overdue request w shows that the connection is dead. The caller holds mu.
 func (c *Conn) isSilent(w *waiting, a activity, now time.Time) bool {
-	quiet := now.Sub(later(a.heard, w.sent))
+	quiet := now.Sub(times.Later(a.heard, w.sent))
 	// Silence proves nothing during the dial, or while a long request may be on its way. Nor does it after a deadline
 	// so short that a working node might have missed it.
 	shortDeadline := w.mode == untilDeadline && quiet <= max(minSilence, 4*c.Link.RoundTrip())
@@ -227,7 +214,8 @@ func (p pong) Receive([]byte, error) {
 func (c *Conn) beginTransfer(number uint64, size int) {
 	now := time.Now()
 	c.long[number] = size
-	c.transferDueBy = earlier(later(now, c.transferDueBy).Add(link.TransferTime(size)), now.Add(link.MaxWait))
+	due := times.Later(now, c.transferDueBy).Add(link.TransferTime(size))
+	c.transferDueBy = times.Earlier(due, now.Add(link.MaxWait))
 	c.Link.AddInFlight(size)
 	c.sending.Store(true)
 }

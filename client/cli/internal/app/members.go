@@ -12,6 +12,7 @@ import (
 	"dht/configs"
 	"dht/configs/remembered"
 	"dht/events"
+	"dht/events/util/chans"
 )
 
 // The members of a cluster and their addresses change, but the cluster file does not. Commands therefore save the
@@ -79,10 +80,7 @@ func (g *Flags) connectBus(ctx context.Context, c *configs.Config, o client.Opti
 	// The NATS library calls the handler on another goroutine.
 	hasNews := make(chan bool, 1)
 	o.NATS = append(o.NATS, nats.ConnectHandler(func(conn *nats.Conn) {
-		select {
-		case hasNews <- len(conn.DiscoveredServers()) > 0:
-		default:
-		}
+		chans.TrySend(hasNews, len(conn.DiscoveredServers()) > 0)
 	}))
 	conn, err := client.ConnectContext(ctx, o)
 	if err != nil {

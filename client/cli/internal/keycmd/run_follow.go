@@ -12,6 +12,7 @@ import (
 	"dht/client/cli/internal/term"
 	"dht/client/internal/transient"
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/events/util/sleep"
 )
 
@@ -61,19 +62,12 @@ func (r *runner) watch(ctx context.Context, a *app.App) (*prefixWatch, error) {
 				if err != nil {
 					w.cancel(err)
 				}
-				w.noteActivity()
+				chans.Signal(w.activity)
 			}
 			w.cancel(events.ErrUnreachable)
 		})
 	}
 	return w, nil
-}
-
-func (w *prefixWatch) noteActivity() {
-	select {
-	case w.activity <- struct{}{}:
-	default:
-	}
 }
 
 func (w *prefixWatch) close() {
@@ -144,7 +138,7 @@ func (f *follower) follow(w *prefixWatch) error {
 			f.updates <- variables
 			continue
 		case transient.Is(err): // the watch need not have noticed the outage, and then reports no end of it
-			w.noteActivity()
+			chans.Signal(w.activity)
 		default: // each further change is ignored too, and deserves a warning
 			f.warned = nil
 		}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"dht/client/cli/internal/app"
+	"dht/events/util/chans"
 )
 
 var errHangup = errors.New("the terminal was closed")
@@ -43,10 +44,7 @@ func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<
 				log.Info("SIGHUP: nothing to reload; restart to change a flag")
 				continue
 			}
-			select {
-			case again <- struct{}{}:
-			default: // a reload is already pending
-			}
+			chans.Signal(again) // a reload is already pending
 		}
 	})
 

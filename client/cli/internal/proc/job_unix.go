@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"dht/events/util/chans"
 )
 
 // Group is a process group, identified by the process ID of its leader.
@@ -115,10 +117,7 @@ func (j *Job) wait(blocked chan<- struct{}) int {
 			// Undo Ctrl-Z. Otherwise dht lock would keep holding its lock for a command that does nothing.
 			j.Signal(syscall.SIGCONT)
 		case status.StopSignal() == syscall.SIGTTIN, status.StopSignal() == syscall.SIGTTOU:
-			select {
-			case blocked <- struct{}{}:
-			default:
-			}
+			chans.Signal(blocked)
 		}
 	}
 }
