@@ -124,7 +124,7 @@ func TestBundle_Offer(t *testing.T) {
 
 		offer := n.messages(events.OpAccept)[0]
 		got := fmt.Sprint(offer.Map, string(offer.ID), offer.Author, offer.Expires, offer.Version, offer.If, offer.Before)
-		if want := fmt.Sprint(n.Map.ID(), "id", events.Author("@ada"), 1<<50, a.Version, events.IfAbsent, before); got != want {
+		if want := fmt.Sprint(n.Map.ID(), "id", events.Author("@ada"), int64(1)<<50, a.Version, events.IfAbsent, before); got != want {
 			t.Errorf("the offer has %s, want %s", got, want)
 		}
 	})
