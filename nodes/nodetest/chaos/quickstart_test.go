@@ -3,6 +3,7 @@
 package chaos_test
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -27,6 +28,8 @@ func TestManual_ShareConfiguration(t *testing.T) {
 	leaf := laptop.start(t, "dht join "+invite.token())
 	invite.wait(true)
 
+	undoPattern := regexp.MustCompile(`dht undo [0-9a-f]{10}`)
+	var undo string // the command that the second load prints
 	for _, block := range guideBlocks(t, "quick-start.md", "console") {
 		for _, step := range strings.Split("\n"+block, "\n$ ")[1:] {
 			command, want, _ := strings.Cut(step, "\n")
@@ -34,13 +37,15 @@ func TestManual_ShareConfiguration(t *testing.T) {
 			if strings.HasPrefix(command, "dht run") {
 				m = laptop
 			}
-			if got := m.paste(t, command); strings.TrimSpace(got) != strings.TrimSpace(want) {
+			got := m.paste(t, command)
+			undo = cmp.Or(undoPattern.FindString(got), undo)
+			if want = undoPattern.ReplaceAllString(want, undo); strings.TrimSpace(got) != strings.TrimSpace(want) {
 				t.Errorf("%s prints\n%s\nthe guide shows\n%s", command, got, want)
 			}
 		}
 	}
 
-	watch := laptop.start(t, guideBlocks(t, "quick-start.md", "sh")[0])
+	watch := laptop.start(t, guideBlocks(t, "quick-start.md", "sh")[1])
 	awaitFile(t, filepath.Join(laptop.dir, "blog.conf"), "theme = dark\n")
 	linux.paste(t, "echo 'theme = light' | dht put -q files/blog.conf")
 	awaitFile(t, filepath.Join(laptop.dir, "blog.conf"), "theme = light\n")
@@ -51,30 +56,17 @@ func TestManual_ShareConfiguration(t *testing.T) {
 	linux.runCron(t, "quick-start.md")
 	awaitFile(t, filepath.Join(linux.dir, "report"), "done\n")
 
-	pasteUndo(t, linux, guideBlocks(t, "quick-start.md", "text")[0])
+	// script provides a terminal, at which undo asks.
+	linux.paste(t, `printf 'y\n' | TERM=xterm SHELL=/bin/sh script -qec '`+undo+`' /dev/null`)
+	if got := linux.paste(t, "dht get blog/DEBUG"); got != "1" {
+		t.Errorf("after %s, blog/DEBUG is %q, want 1", undo, got)
+	}
 
 	leaf.stop()
 	linux.runCron(t, "backup.md")
 	linux.paste(t, "dht delete --prefix blog/ --yes && dht load dht-*.jsonl.gz")
 	if got := linux.paste(t, "dht get blog/PORT"); got != "8080" {
 		t.Errorf("after the restore, blog/PORT is %q, want 8080", got)
-	}
-}
-
-// pasteUndo makes the mistake of a block, and undoes it with the answers that the block shows.
-func pasteUndo(t *testing.T, m machine, block string) {
-	t.Helper()
-	commands := regexp.MustCompile(`(?m)^\$ (.+)$`).FindAllStringSubmatch(block, -1)
-	m.paste(t, commands[0][1])
-
-	typed := ""
-	for _, answer := range regexp.MustCompile(`(?m)\] (\w+)$`).FindAllStringSubmatch(block, -1) {
-		typed += answer[1] + `\n`
-	}
-	// script provides a terminal.
-	got := m.paste(t, "printf '"+typed+"' | TERM=xterm SHELL=/bin/sh script -qec '"+commands[1][1]+"' /dev/null")
-	if want := block[strings.LastIndex(block, "\n")+1:]; !strings.Contains(got, want) {
-		t.Errorf("%s prints\n%s\nthe guide shows\n%s", commands[1][1], got, want)
 	}
 }
 
@@ -97,10 +89,11 @@ func (m machine) paste(t *testing.T, line string) string {
 	return m.start(t, "sh -c "+shellword.Quote(line)).wait(true).output()
 }
 
-// runCron runs the crontab line of a guide in cron's environment.
+// runCron runs the last crontab line of a guide in cron's environment.
 func (m machine) runCron(t *testing.T, guide string) {
 	t.Helper()
-	command := strings.SplitN(guideBlocks(t, guide, "crontab")[0], " ", 6)[5]
+	blocks := guideBlocks(t, guide, "crontab")
+	command := strings.SplitN(blocks[len(blocks)-1], " ", 6)[5]
 	if strings.Count(command, "%") != strings.Count(command, `\%`) {
 		t.Fatalf("cron ends the command at an unescaped %%: %s", command)
 	}
