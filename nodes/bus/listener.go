@@ -27,8 +27,8 @@ type listener struct {
 // Listen calls handle with each message that others publish on any channel, until stop is called. It returns when the
 // NATS servers of the nodes that are up have the subscription.
 //
-// It calls lost, from any goroutine, when messages may have been lost. That covers all messages of other nodes. Those of
-// NATS clients have no numbers, so their loss shows only if this connection breaks or falls behind.
+// It calls lost, from any goroutine, when messages may have been lost. That covers all messages of other nodes. Those
+// of NATS clients have no numbers, so their loss shows only if this connection breaks or falls behind.
 func (c *Channels) Listen(handle func(channel, message []byte), lost func(why string)) (stop func(), err error) {
 	conn, err := c.connection()
 	if err != nil {
@@ -125,7 +125,8 @@ func parseNumber(text string) (p members.Published, ok bool) {
 // longer.
 const confirmSubscriptionTimeout = time.Second
 
-// awaitNodes makes a round trip to each node that is up, and returns what the nodes report to have published until then.
+// awaitNodes makes a round trip to each node that is up, and returns what the nodes report to have published until
+// then.
 //
 // A NATS server forwards a subscription before it reads the connection's next message, and over the same route or leaf
 // link. A node's response therefore proves that its server, and each one on the way, has all earlier subscriptions of

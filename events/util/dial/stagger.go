@@ -7,7 +7,7 @@ import (
 )
 
 // Staggered calls try with the indexes 0 to n-1, and yields the results as they arrive. It begins the next attempt when
-// one has ended, or after headStart, so that a slow one does not hold up the others.
+// one returns, or after headStart, so that a slow one does not hold up the others.
 //
 // When the caller stops, it cancels the remaining attempts, waits for them, and passes those that have succeeded to
 // discard.

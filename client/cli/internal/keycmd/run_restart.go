@@ -104,7 +104,7 @@ func (s *restarter) run(variables []client.Item, updates <-chan []client.Item) (
 
 		var exited bool
 		variables, status, exited = s.wait(updates)
-		// A program that has ended by itself may have started a daemon on purpose. A status above 128 means that a
+		// A program that exits by itself may have started a daemon on purpose. A status above 128 means that a
 		// signal has killed it.
 		if exited && !s.interrupted && status <= 128 {
 			s.job.Tree.SpareDaemons()
