@@ -24,8 +24,7 @@ type denial struct {
 // The error names the subject that the NATS server denies.
 func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	const timeout, interval = 10 * time.Second, 100 * time.Millisecond
-	limit := time.NewTimer(timeout)
-	defer limit.Stop()
+	limit := time.After(timeout)
 	retry := time.NewTicker(interval)
 	defer retry.Stop()
 
@@ -43,7 +42,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 			h.queryNode(s.node.Name)
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-limit.C:
+		case <-limit:
 			return fmt.Errorf("%w: node %s does not receive its own request on the bus (%s)",
 				events.ErrUnreachable, s.node.Name, s.Subjects.Node(s.node.Name, events.OpInfo))
 		}

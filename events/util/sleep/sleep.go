@@ -8,10 +8,8 @@ import (
 
 // For pauses for d, or until ctx is done. It returns the cause if ctx is done, and otherwise nil.
 func For(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
 	return context.Cause(ctx)
