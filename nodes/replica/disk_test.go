@@ -192,3 +192,21 @@ func (b *fixture) wantValue(k, want string) {
 		b.t.Errorf("%s has the record %+v, want the value %q", k, r, want)
 	}
 }
+
+// dht status counts on a node that reports good health, even if the node is not ready.
+func TestInfo_DiskFailsWhileTheReportIsMade(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 1))
+	var diskErr error
+	n, err := replica.New(replica.Options{Map: b.Map(), Name: "linux", Store: b.store,
+		Clock:      events.NewClock(func() time.Time { return b.now }),
+		CheckStore: func() error { return diskErr },
+		Health: func() error {
+			diskErr = events.ErrReadOnly
+			return diskErr
+		}})
+	b.must(err)
+
+	if info := n.Info(); info.Unready == "" || info.Health != events.HealthBadDisk {
+		t.Errorf("Unready = %q with the health %q, want a reason and %q", info.Unready, info.Health, events.HealthBadDisk)
+	}
+}
