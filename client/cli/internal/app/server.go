@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/nats-io/nats.go"
+
 	"dht/configs"
 	"dht/events"
 )
@@ -67,11 +69,16 @@ func (g *Flags) serverSource() string {
 	return "--server"
 }
 
-// CheckServer returns an error unless the named server belongs to the cluster of c. It does if c lists its address, or
-// if a node of that cluster responds there. The example stands for any cluster.
+// CheckServer returns an error unless the named server belongs to the cluster of c. It does if a node of that cluster
+// responds there, or if c lists its address and no other cluster responds. The example stands for any cluster.
 func (g *Flags) CheckServer(ctx context.Context, c *configs.Config) error {
-	if g.IsExample() || g.namesListedServer(c) {
+	if g.IsExample() {
 		return nil
+	}
+	// For an address that it lists, the file counts as given. No later connection then falls back to the example.
+	isListed := g.namesListedServer(c)
+	if isListed {
+		g.foundFile = ""
 	}
 	o, err := g.ClientOptions(c)
 	if err != nil {
@@ -79,11 +86,12 @@ func (g *Flags) CheckServer(ctx context.Context, c *configs.Config) error {
 	}
 
 	conn, err := g.connect(ctx, c, o)
+	mayBeStopped := isListed && (errors.Is(err, nats.ErrNoServers) || !failedHandshake(err))
 	if err == nil {
 		defer conn.Close()
 		_, err = conn.Map(ctx)
 	}
-	if !errors.Is(err, events.ErrUnreachable) && !errors.Is(err, events.ErrWrongCluster) {
+	if !errors.Is(err, events.ErrWrongCluster) && (mayBeStopped || !errors.Is(err, events.ErrUnreachable)) {
 		return nil
 	}
 	return fmt.Errorf("the server of %s does not seem to belong to the cluster %s of %s: %w", g.serverSource(), c.Name,
