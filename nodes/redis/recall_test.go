@@ -30,6 +30,7 @@ type freezingCluster struct {
 	mu      sync.Mutex // guards what follows
 	frozen  bool       // the messages from linux are held
 	silent  bool       // so are those to it
+	skipped string     // the messages to this node are held too
 	held    []func()
 	touched []string // the keys of the messages that android has sent meanwhile
 }
@@ -71,7 +72,7 @@ func (p freezingPeer) Send(op events.Op, reqs []events.Request, done func([]even
 	deliver := func() { p.proposers[p.to].Do(op, reqs, func(answers []events.Answer) { done(answers, nil) }) }
 
 	p.mu.Lock()
-	isHeld := p.frozen && (p.from == "linux" || p.silent && p.to == "linux")
+	isHeld := p.to == p.skipped || p.frozen && (p.from == "linux" || p.silent && p.to == "linux")
 	if isHeld {
 		p.held = append(p.held, deliver)
 	}
@@ -79,7 +80,7 @@ func (p freezingPeer) Send(op events.Op, reqs []events.Request, done func([]even
 		if p.frozen && p.from == "linux" {
 			p.proposed <- string(r.Key)
 		}
-		if p.frozen && p.from == "android" {
+		if (p.frozen || p.skipped != "") && p.from == "android" {
 			p.touched = append(p.touched, string(r.Key))
 		}
 	}
@@ -125,7 +126,7 @@ func (c *freezingCluster) thaw() {
 	c.mu.Lock()
 	held := c.held
 	c.held = nil
-	c.frozen = false
+	c.frozen, c.skipped = false, ""
 	c.mu.Unlock()
 
 	for _, deliver := range held {
@@ -213,4 +214,35 @@ func TestDelegate_RecallableTransactionIsNotSplit(t *testing.T) {
 
 	// The client's node executes it instead.
 	c.connect("l").want("RENAMENX l m", ":1\r\n")
+}
+
+// A coordinator refuses a transaction whose key has a ballot above the recall's cutoff, as a busy key has after a slow
+// trip. The client's node must not execute the transaction instead, because it would race with the coordinator.
+func TestDelegate_LateTransactionIsDelegatedAgain(t *testing.T) {
+	t.Parallel()
+	c := newFreezingCluster(t)
+	v := c.connect("l")
+
+	// Only linux and mac see this write, so the clock of android stays behind its ballot.
+	ahead := events.LastAt(c.Now().Add(10 * time.Second))
+	c.mu.Lock()
+	c.skipped = "android"
+	c.mu.Unlock()
+	fence := paxos.Fence([]byte("l"), ahead)
+	fence.To = "linux"
+	fenced := make(chan events.Answer, 1)
+	c.proposers["linux"].Do(events.OpUpdate, []events.Request{fence}, func(a []events.Answer) { fenced <- a[0] })
+	if a := <-fenced; a.Error != "" {
+		t.Fatal(a.Error)
+	}
+
+	v.want("HINCRBY l f 1", ":1\r\n")
+	if c.proposers["android"].Router.Node("linux").WritesPromptly() {
+		t.Error("linux has not refused the transaction")
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if slices.Contains(c.touched, "l") {
+		t.Error("android has executed the transaction")
+	}
 }
