@@ -194,13 +194,17 @@ func (f *Files) Server() *tls.Config {
 		if !state.DidResume { // a resumed session skips VerifyPeerCertificate
 			return nil
 		}
-		var chain [][]byte
-		for _, c := range state.PeerCertificates {
-			chain = append(chain, c.Raw)
-		}
-		return f.verifyPeer(chain, nil)
+		return f.verifyPeer(rawChain(state.PeerCertificates), nil)
 	}
 	return c
+}
+
+// rawChain returns certificates in the form that [tls.Config.VerifyPeerCertificate] takes.
+func rawChain(certificates []*x509.Certificate) (chain [][]byte) {
+	for _, c := range certificates {
+		chain = append(chain, c.Raw)
+	}
+	return chain
 }
 
 // Site returns the config for a listener that browsers use. It requests no certificate, which would cause a prompt.

@@ -52,11 +52,10 @@ func (c *Channels) Watch(h feed.Handler) (stop func(), err error) {
 // closes the subscription when ctx is done.
 func superviseFeed(ctx context.Context, sub *natsfeed.Subscription, o natsfeed.Options) {
 	defer func() { sub.Close() }()
-	ticker := time.NewTicker(behindInterval)
-	defer ticker.Stop()
+	ticker := time.Tick(behindInterval)
 	for {
 		select {
-		case <-ticker.C:
+		case <-ticker:
 		case <-ctx.Done():
 			return
 		}

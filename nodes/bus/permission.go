@@ -25,8 +25,7 @@ type denial struct {
 func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 	const timeout, interval = 10 * time.Second, 100 * time.Millisecond
 	limit := time.After(timeout)
-	retry := time.NewTicker(interval)
-	defer retry.Stop()
+	retry := time.Tick(interval)
 
 	h.queryNode(s.node.Name)
 	for {
@@ -35,7 +34,7 @@ func (s *Server) awaitOwnAnswer(ctx context.Context, h *handshake) error {
 			if info, _ := h.recordAnswer(msg); info.ID == s.runID {
 				return s.lastPermissionError()
 			}
-		case <-retry.C:
+		case <-retry:
 			if err := s.lastPermissionError(); err != nil {
 				return err
 			}
