@@ -1,13 +1,17 @@
 package bus_test
 
 import (
+	"cmp"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/bus"
+	"dht/nodes/members"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/replica"
 )
@@ -111,4 +115,75 @@ func TestChannels_ReportAnInterruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	await(t, "the loss", losses)
+}
+
+// The NATS library drops the messages that a blocked handler leaves no room for.
+func TestChannels_ReportAnOverflow(t *testing.T) {
+	conn := connect(t, openBroker(t))
+	losses := make(chan string, 1)
+	release := make(chan struct{})
+	stop, err := channelsOf(t, conn, nil).Listen(func(_, _ []byte) { <-release },
+		func(why string) { chans.TrySend(losses, why) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+	defer close(release)
+
+	message := make([]byte, 512<<10)
+	for range nats.DefaultSubPendingBytesLimit/len(message) + 3 {
+		err := conn.Publish(events.NewSubjects("").Channel([]byte("news")), message)
+		if err = cmp.Or(err, conn.Flush()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if why := await(t, "the loss", losses); !strings.Contains(why, "faster") {
+		t.Errorf("got the loss %q, want an overflow", why)
+	}
+}
+
+// A subscription that outlived its listener would deliver each message twice after the next Listen.
+func TestChannels_StoppedListenerReceivesNothing(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, _ := inProcess(t)
+		conn, linux, mac, _ := pair(t, dial)
+		channels := channelsOf(t, conn, linux)
+		stop, err := channels.Listen(func(_, _ []byte) { t.Error("the stopped listener has a message") }, func(string) {})
+		if err != nil {
+			t.Fatal(err)
+		}
+		stop()
+
+		sizes, _ := listenTo(t, channels)
+		if err := channelsOf(t, conn, mac).Publish([]byte("news"), nil); err != nil {
+			t.Fatal(err)
+		}
+		if <-time.After(time.Second); len(sizes) != 1 {
+			t.Errorf("the next listener has %d messages, want 1", len(sizes))
+		}
+	})
+}
+
+// A count that went back would hide the loss of a node's last messages.
+func TestPublished_KeepsTheNewestCount(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, _ := inProcess(t)
+		_, linux, _, _ := pair(t, dial)
+		first, second := events.Version{1}, events.Version{2}
+		for _, tt := range []struct {
+			name            string
+			announced, want members.Published
+		}{
+			{"the first count", members.Published{Run: first, Count: 5}, members.Published{Run: first, Count: 5}},
+			{"a late heartbeat", members.Published{Run: first, Count: 4}, members.Published{Run: first, Count: 5}},
+			{"a restart", members.Published{Run: second}, members.Published{Run: first, Count: 5}},
+			{"its first message", members.Published{Run: second, Count: 1}, members.Published{Run: second, Count: 1}},
+		} {
+			beat := events.Beat{Node: "mac", Run: tt.announced.Run, Map: linux.Map().ID(), Published: tt.announced.Count}
+			linux.HandleHeartbeat(beat, events.PathNATS)
+			if got := linux.Members().Published("mac"); got != tt.want {
+				t.Errorf("%s: got %v, want %v", tt.name, got, tt.want)
+			}
+		}
+	})
 }

@@ -143,3 +143,19 @@ func TestRegistry_DisconnectsAfterLostMessages(t *testing.T) {
 		}
 	})
 }
+
+// Another subscriber would take the reason for a message or a notification.
+func TestRegistry_TellsOnlyThoseWhoAsk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newLossHarness(t)
+		var told []string
+		for _, channel := range []string{BehindChannel, "__keyevent@0__:expired", "news", "__*", "*"} {
+			w.subscribe(channel, "", channel).push = func([]byte) { told = append(told, channel) }
+		}
+
+		w.messagesLost("the reason")
+		if !slices.Equal(told, []string{BehindChannel}) {
+			t.Errorf("the reason went to the subscribers of %q, want only %s", told, BehindChannel)
+		}
+	})
+}
