@@ -149,7 +149,7 @@ func TestRegistry_TellsOnlyThoseWhoAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newLossHarness(t)
 		var told []string
-		for _, channel := range []string{BehindChannel, "__keyevent@0__:expired", "news", "__*", "*"} {
+		for _, channel := range []string{BehindChannel, "__keyevent@0__:expired", "news", "__dht__:*", "*"} {
 			w.subscribe(channel, "", channel).push = func([]byte) { told = append(told, channel) }
 		}
 
