@@ -3,6 +3,8 @@
 package accidents_test
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -178,6 +180,7 @@ type contents struct {
 	isStore bool // a node has used the directory
 	values  map[string]int64
 	newest  events.Version
+	mapID   events.MapID
 }
 
 // read returns the contents of a data directory. It reads a copy, because a node may be using the directory.
@@ -190,7 +193,14 @@ func (m *machine) read(dir string) (c contents) {
 			return err
 		}
 
+		var owner store.Owner
+		text, err := os.ReadFile(filepath.Join(scratch, "node.json"))
+		if err = cmp.Or(err, json.Unmarshal(text, &owner)); err != nil {
+			return err
+		}
+
 		c.isStore = true
+		c.mapID = owner.Map
 		return store.Dump(scratch, store.Options{}, func(r events.Record) error {
 			if value, err := strconv.ParseInt(string(r.Value), 10, 64); err == nil {
 				c.values[string(r.Key)] = value

@@ -76,6 +76,9 @@ type key struct {
 	mayBeOlder, mayBeAbsent excuse
 	// wasAbsent reports that some earlier value may rightly have been computed from absence.
 	wasAbsent bool
+	// isLostWithMap reports that no data directory has the current value or the current map. A reply under an older map
+	// is then excused by [mapSetBack], even before all nodes are on and agree on that map.
+	isLostWithMap bool
 }
 
 func newOracle() *oracle {
@@ -114,6 +117,18 @@ func (o *oracle) noteLoss(m *machine, members []*machine) {
 	left := m.read(m.dataDir())
 	o.servesAnyStore[m.index] = left.isStore
 	o.excuseLostKeys(m, members, left)
+
+	if !slices.ContainsFunc(members, o.hasCurrentMap) {
+		holders := o.holders(members)
+		for name, k := range o.keys {
+			k.isLostWithMap = holders[name] == 0
+		}
+	}
+}
+
+// hasCurrentMap reports whether a data directory of m has the current map, even if its disk is away.
+func (o *oracle) hasCurrentMap(m *machine) bool {
+	return m.read(m.dataDir()).mapID == o.current.ID() || m.read(m.unmountedDataDir()).mapID == o.current.ID()
 }
 
 // excuseLostKeys excuses the keys of m whose current value no owner has. left is what m has now.
@@ -221,6 +236,9 @@ func (o *oracle) judgeRead(r reply) error {
 	why, ok := k.permits(r.value)
 	if !ok && o.isApart(r) {
 		why, ok = outdatedMap, true
+	}
+	if !ok && k.isLostWithMap && r.epoch < o.current.Epoch() {
+		why, ok = mapSetBack, true
 	}
 
 	switch {
