@@ -85,7 +85,8 @@ func (c *Client) Watch(ctx context.Context, prefix []byte) (iter.Seq2[Change, er
 //
 // Within 5 s of a change, the iterator has either that change or a [*LostError], after which it continues. That takes
 // up to 30 s if the key's owner is a leaf, a node that only dials out. If nodes that the prefix needs are out of reach,
-// the iterator yields one LostError when they stop responding, and another when they are back.
+// the iterator yields one LostError when they stop responding, and another when they are back. The nodes are tracked
+// separately, so one interruption can yield several.
 //
 // Any other error ends it: [events.ErrPermission] if the user has lost the right to watch, or
 // [events.ErrUnreachable] if the client is closed.

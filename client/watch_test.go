@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"net"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -21,16 +21,21 @@ import (
 // watch starts a watch. next waits for its next change.
 func (c *cluster) watch(cl *client.Client, prefix string) (next func() (client.Change, error), stop func()) {
 	c.t.Helper()
-	changes, err := cl.Watch(c.t.Context(), []byte(prefix))
+	ctx, cancel := context.WithCancel(c.t.Context())
+	c.t.Cleanup(cancel)
+	changes, err := cl.Watch(ctx, []byte(prefix))
 	if err != nil {
 		c.t.Fatal(err)
 	}
+
 	pull, stop := iter.Pull2(changes)
 	return func() (client.Change, error) {
 		c.t.Helper()
+		hang := time.AfterFunc(needs.Patience, cancel)
+		defer hang.Stop()
 		change, err, ok := pull()
 		if !ok {
-			c.t.Fatal("the watch has ended")
+			c.t.Fatalf("the watch has ended, or has yielded nothing for %v", needs.Patience)
 		}
 		return change, err
 	}, stop
@@ -218,7 +223,8 @@ func TestClient_WatchWithDoneContext(t *testing.T) {
 	}
 }
 
-// When its server dies, a watch continues on another and reports that it may have missed changes.
+// When its server stops, a watch reports that it may have missed changes, and continues on another server. It reports
+// nothing about the nodes whose streams are unbroken.
 func TestClient_WatchReconnects(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
@@ -227,40 +233,88 @@ func TestClient_WatchReconnects(t *testing.T) {
 	c := newCluster(t, example(1, 1))
 	cl := c.client(func(o *client.Options) { o.Servers = []string{c.up["linux"].NATSAddr()} })
 	c.awaitReady(cl)
-	changes, err := cl.Watch(t.Context(), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 
-	// Reading blocks, so it has a goroutine of its own. That ends with the context of the test.
-	key := c.keyOf("mac", 1)
-	var reported, seen atomic.Bool
-	var reading sync.WaitGroup
-	t.Cleanup(reading.Wait)
-	reading.Go(func() {
-		for change, err := range changes {
-			var lost *client.LostError
-			switch {
-			case t.Context().Err() != nil:
-				return
-			case errors.As(err, &lost) && lost.Events == 0 && !reported.Load():
-				reported.Store(true)
-			case err != nil:
-				t.Errorf("the watch has failed: %v", err)
-				return
-			case string(change.Key) == key:
-				seen.Store(true)
-				return
-			}
-		}
-	})
+	// A node drops a stream that has no listener when a marker is due, which can happen during the quickest reconnect.
+	c.listenToInboxes("mac")
+	c.listenToInboxes("android")
+	next, stop := c.watch(cl, "")
+	defer stop()
 
 	c.kill("linux")
-	needs.Until(t, "the watch does not report that it may have missed changes", reported.Load)
-	needs.Until(t, "the watch does not continue", func() bool { // the subscription takes a moment to propagate
-		c.put(cl, key, "x")
-		return seen.Load()
+	var lost *client.LostError
+	if change, err := next(); !errors.As(err, &lost) || lost.Events != 0 || !strings.Contains(lost.Why, "linux") {
+		t.Fatalf("got %+v, %v; want an unknown number of changes lost with linux", change, err)
+	}
+
+	key := c.keyOf("mac", 1)
+	c.put(cl, key, "x")
+	if change, err := next(); err != nil || string(change.Key) != key {
+		t.Errorf("after the loss: %+v, %v; want the put of %s", change, err, key)
+	}
+}
+
+// listenToInboxes subscribes to all replies at the server of the named node.
+func (c *cluster) listenToInboxes(name string) {
+	c.t.Helper()
+	conn, err := nats.Connect(c.up[name].NATSAddr())
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(conn.Close)
+
+	_, err = conn.Subscribe(nats.InboxPrefix+">", func(*nats.Msg) {})
+	if err := errors.Join(err, conn.Flush()); err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// A caller reads the keys again after a loss. If the watch misses a change after that, because it has not reconnected
+// yet, it must report another loss.
+func TestClient_WatchReconnectsLate(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newCluster(t, events.Cluster{Name: "two", Epoch: 1, Copies: 1,
+		Nodes: []events.Member{{Name: "linux", Rule: "md5 % 2 == 0"}, {Name: "mac", Rule: "otherwise"}}})
+	writer := c.client(func(o *client.Options) { o.Servers = []string{c.up["mac"].NATSAddr()} })
+	var dialer switchedDialer
+	cl := c.client(func(o *client.Options) {
+		o.Servers = []string{c.up["linux"].NATSAddr()}
+		o.NATS = []nats.Option{nats.SetCustomDialer(&dialer)}
 	})
+	c.awaitReady(cl)
+	next, stop := c.watch(cl, "")
+	defer stop()
+
+	dialer.off.Store(true)
+	c.kill("linux")
+	var lost *client.LostError
+	if change, err := next(); !errors.As(err, &lost) {
+		t.Fatalf("got %+v, %v; want a loss", change, err)
+	}
+
+	key := c.keyOf("mac", 1)
+	c.put(writer, key, "missed")
+	dialer.off.Store(false)
+
+	// The node sends the change after its reply, so on a busy machine the watch may be back in time for it.
+	change, err := next()
+	delivered := err == nil && string(change.Key) == key
+	reported := errors.As(err, &lost) && strings.Contains(lost.Why, "mac")
+	if !delivered && !reported {
+		t.Errorf("got %+v, %v; want the put of %s, or changes lost with mac", change, err, key)
+	}
+}
+
+// switchedDialer fails while off is set.
+type switchedDialer struct{ off atomic.Bool }
+
+func (d *switchedDialer) Dial(network, address string) (net.Conn, error) {
+	if d.off.Load() {
+		return nil, errors.New("the network is off")
+	}
+	return net.Dial(network, address)
 }
 
 // A watch ignores events whose node or type does not match their subject.
