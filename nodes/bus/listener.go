@@ -27,8 +27,9 @@ type listener struct {
 // Listen calls handle with each message that others publish on any channel, until stop is called. It returns when the
 // NATS servers of the nodes that are up have the subscription.
 //
-// It calls lost, from any goroutine, when messages may have been lost. That covers all messages of other nodes. Those
-// of NATS clients have no numbers, so their loss shows only if this connection breaks or falls behind.
+// It calls lost, from any goroutine, when messages may have been lost. Other nodes number their messages for that.
+// Those of NATS clients, of nodes up to release 0.8.0 and of the largest size have no numbers, so their loss shows only
+// if this connection breaks or falls behind.
 func (c *Channels) Listen(handle func(channel, message []byte), lost func(why string)) (stop func(), err error) {
 	conn, err := c.connection()
 	if err != nil {

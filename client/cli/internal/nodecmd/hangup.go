@@ -44,7 +44,7 @@ func handleHangup(ctx context.Context, a *app.App, log *slog.Logger, again chan<
 				log.Info("SIGHUP: nothing to reload; restart to change a flag")
 				continue
 			}
-			chans.Signal(again) // a reload is already pending
+			chans.Signal(again)
 		}
 	})
 
