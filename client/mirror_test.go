@@ -25,7 +25,7 @@ import (
 // current starts a watch that begins with the current values. until returns what it yields before a marker, sorted.
 func (c *cluster) current(cl *client.Client, prefix string) (until func(marker events.EventType) []string) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
+	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
 	changes, err := cl.WatchWith(ctx, client.WatchOptions{Prefix: []byte(prefix), Values: 10, Current: true})
 	if err != nil {
@@ -35,6 +35,8 @@ func (c *cluster) current(cl *client.Client, prefix string) (until func(marker e
 	c.t.Cleanup(stop)
 	return func(marker events.EventType) (got []string) {
 		c.t.Helper()
+		hang := time.AfterFunc(needs.Patience, cancel)
+		defer hang.Stop()
 		for {
 			change, err, ok := next()
 			if !ok || err != nil {
@@ -209,14 +211,14 @@ func TestMirror_SeesWritesOfOthers(t *testing.T) {
 	cl, other := c.client(), c.client()
 	c.put(other, "m/b", "1")
 	c.put(other, "n", "1")
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	m, err := cl.Mirror(ctx, []byte("m/"))
+	m, err := cl.Mirror(t.Context(), []byte("m/"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	await := func(current bool, contents string) {
 		t.Helper()
+		ctx, cancel := context.WithTimeout(t.Context(), needs.Patience)
+		defer cancel()
 		for isCurrent := range m.Updates(ctx) {
 			text := ""
 			for key, value := range m.All() {
@@ -235,13 +237,13 @@ func TestMirror_SeesWritesOfOthers(t *testing.T) {
 	await(true, "m/a=2 ")
 	c.close("linux")
 	await(false, "m/a=2 ")
-	if _, err := cl.Share(client.Options{}).Mirror(ctx, nil); !errors.Is(err, events.ErrOwnerOffline) {
+	if _, err := cl.Share(client.Options{}).Mirror(watchdog(t), nil); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("a mirror of keys that are offline: %v", err)
 	}
 	c.start("linux")
 	await(true, "m/a=2 ")
 	cl.Close()
-	for range m.Updates(ctx) {
+	for range m.Updates(watchdog(t)) {
 	}
 	if _, ok := m.Get([]byte("m/a")); !ok || m.Current() || !errors.Is(m.Err(), events.ErrUnreachable) {
 		t.Errorf("after Close it has the key: %v, is current: %v, and its error is %v", ok, m.Current(), m.Err())

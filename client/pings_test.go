@@ -70,7 +70,7 @@ func TestPings(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), "timeout") {
 			t.Errorf("disconnected with %v, want a timeout", err)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(needs.Patience):
 		t.Error("the dead connection was not detected")
 	}
 }

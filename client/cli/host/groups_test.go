@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"dht/client"
 	"dht/client/cli/host"
@@ -56,8 +55,7 @@ func TestGroups(t *testing.T) {
 	f.Start(options...)
 	f.AwaitFilled()
 
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	defer cancel()
+	ctx := t.Context()
 	cl, err := client.Connect(client.Options{Servers: []string{url}, Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
@@ -97,6 +95,9 @@ func TestGroups(t *testing.T) {
 	if n := countKeys(t, cl); n != keys {
 		t.Errorf("listed %d keys, want %d", n, keys)
 	}
+
+	ctx, cancel := context.WithTimeout(ctx, needs.Patience)
+	defer cancel()
 	changes, err := cl.Watch(ctx, []byte("new"))
 	if err != nil {
 		t.Fatal(err)

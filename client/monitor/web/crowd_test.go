@@ -79,7 +79,7 @@ func TestServer_AllConnectionsBusy(t *testing.T) {
 	events := p.flood("GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
 	served := 0
 	for _, conn := range events {
-		must(t, conn.SetReadDeadline(time.Now().Add(5*time.Second)))
+		must(t, conn.SetReadDeadline(time.Now().Add(needs.Patience)))
 		if line, _ := bufio.NewReader(conn).ReadString('\n'); strings.Contains(line, " 200 ") {
 			served++
 		}
@@ -106,9 +106,7 @@ func TestServer_EvictsOldestConnection(t *testing.T) {
 		_, err := conn.Read(make([]byte, 1))
 		return err == io.EOF || err != nil && !err.(net.Error).Timeout()
 	}
-	if !closed(conns[0]) {
-		t.Error("the oldest connection is still open")
-	}
+	needs.Until(t, "the oldest connection is still open", func() bool { return closed(conns[0]) })
 	if closed(conns[len(conns)-1]) {
 		t.Error("the newest connection was closed")
 	}
