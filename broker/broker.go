@@ -23,6 +23,8 @@ import (
 
 	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
+
+	"dht/events/util/chans"
 )
 
 // Broker is a running NATS server. It never handles signals or exits the process, and it limits the total output
@@ -235,7 +237,7 @@ func (l *logger) Noticef(format string, v ...any) {
 	notice := fmt.Sprintf(format, v...)
 	l.log.Debug(notice)
 	l.collisions.observe(notice, time.Now())
-	trySend(l.news, struct{}{})
+	chans.Signal(l.news)
 }
 func (l *logger) Debugf(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
 func (l *logger) Tracef(format string, v ...any) { l.log.Debug(fmt.Sprintf(format, v...)) }
@@ -254,7 +256,7 @@ func (l *logger) Errorf(format string, v ...any) {
 		l.noteRefusal(arg)
 	}
 	l.errorCount.Add(1)
-	trySend(l.news, struct{}{})
+	chans.Signal(l.news)
 }
 
 // noteRefusal records the address if arg is a "connection refused" error.
@@ -272,15 +274,7 @@ func (l *logger) Fatalf(format string, v ...any) {
 			fatal.cause = err
 		}
 	}
-	trySend[error](l.fatal, fatal)
-}
-
-// trySend sends v on c, unless its buffer is full.
-func trySend[T any](c chan<- T, v T) {
-	select {
-	case c <- v:
-	default:
-	}
+	chans.TrySend[error](l.fatal, fatal)
 }
 
 // fatalError is a fatal log message of the server. It matches the error among the message's arguments, if any. It has

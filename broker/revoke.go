@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"dht/events/util/chans"
 )
 
 // DisconnectServers cuts off other NATS servers after a key was revoked. A route is a connection between two servers.
@@ -62,7 +64,7 @@ func (s *sweeper) begin(keep []string) error {
 		s.keep[key] = struct{}{}
 	}
 
-	trySend(s.begun, struct{}{})
+	chans.Signal(s.begun)
 	return s.sweep()
 }
 
