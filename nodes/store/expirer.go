@@ -13,7 +13,7 @@ import (
 type expirer struct {
 	journal *Journal
 	sooner  chan struct{} // holds a token when there is an earlier deadline than armed
-	stop    chan struct{}
+	stop    chan struct{} // a token ends run
 	running sync.WaitGroup
 	armed   int64 // the awaited expiry time in unix milliseconds; guarded by journal.mu
 }
@@ -26,10 +26,25 @@ const (
 )
 
 func newExpirer(j *Journal) *expirer {
-	return &expirer{journal: j, armed: index.Never, sooner: make(chan struct{}, 1), stop: make(chan struct{})}
+	return &expirer{journal: j, armed: index.Never, sooner: make(chan struct{}, 1), stop: make(chan struct{}, 1)}
 }
 
-// run expires values as they become due, until stop is closed.
+// StopExpiring reports the values that have expired by now, and stops the expirer. The next process assumes that the
+// expiries before the watermark were reported, so call it while events still reach their subscribers. A listing, a
+// count or a merge still expires what is due. It never fails.
+func (j *Journal) StopExpiring() error {
+	j.expirer.close()
+	j.expire()
+	return nil
+}
+
+// close ends run, and waits for it. It may be called again.
+func (e *expirer) close() {
+	chans.Signal(e.stop)
+	e.running.Wait()
+}
+
+// run expires values as they become due, until close is called.
 func (e *expirer) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()

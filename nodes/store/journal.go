@@ -252,8 +252,7 @@ func (j *Journal) finish() error {
 	j.writer.Wait()
 	patience.Stop()
 
-	close(j.expirer.stop)
-	j.expirer.running.Wait()
+	j.expirer.close()
 	j.log.Finish()
 
 	err := j.Err()

@@ -2,6 +2,7 @@ package host
 
 import (
 	"context"
+	"slices"
 	"time"
 )
 
@@ -29,4 +30,10 @@ func SendVerb(ctx context.Context, n *Node, peer, verb string) error {
 // KnownAbsent reports whether n lets its bus server start without waiting for a peer.
 func KnownAbsent(n *Node, peer string) bool {
 	return !n.bus.Connecting() && n.bus.Absent != nil && n.bus.Absent(peer)
+}
+
+// BeforeStoreCloses makes [Node.Close] call f after the change feed has ended, and before it closes the store.
+func BeforeStoreCloses(n *Node, f func()) {
+	i := slices.IndexFunc(n.parts, func(p part) bool { return p.name == "store" })
+	n.parts = slices.Insert(n.parts, i+1, part{"test", func() error { f(); return nil }})
 }

@@ -298,6 +298,45 @@ func TestKeyspaceNotifications_OwnerRestarts(t *testing.T) {
 	subscriber.do("PING")
 }
 
+// The next process announces a value that expires while its owner stops.
+func TestKeyspaceNotifications_ExpiryDuringStop(t *testing.T) {
+	t.Parallel()
+	c, nodes := redisCluster(t, 1)
+	awaitRoutes(t, nodes)
+	subscriber := dialRedis(t, nodes["mac"])
+	subscriber.do("SUBSCRIBE __keyevent@0__:expired")
+	dialRedis(t, nodes["mac"]).do("SET l1 a PX 1000")
+	expired := time.Now().Add(1500 * time.Millisecond) // with time for an expirer to notice
+
+	host.BeforeStoreCloses(nodes["linux"], func() {
+		needs.Until(t, "the key has not expired", func() bool { return time.Now().After(expired) })
+	})
+	hosttest.Close(t, nodes["linux"])
+	nodes["linux"] = start(t, c, c.Nodes[0])
+	subscriber.want("message __keyevent@0__:expired l1")
+}
+
+// A node that stops again announces the expiries that it still holds back.
+func TestKeyspaceNotifications_OwnerStopsAgain(t *testing.T) {
+	t.Parallel()
+	c, nodes := redisCluster(t, 1)
+	awaitRoutes(t, nodes)
+	subscriber, behind := dialRedis(t, nodes["mac"]), dialRedis(t, nodes["mac"])
+	subscriber.do("SUBSCRIBE __keyevent@0__:expired")
+	behind.do("SUBSCRIBE __dht__:behind")
+	dialRedis(t, nodes["mac"]).do("SET l1 a PX 1000")
+	expired := time.Now().Add(time.Second)
+
+	hosttest.Close(t, nodes["linux"])
+	needs.Until(t, "the key has not expired", func() bool { return time.Now().After(expired) })
+	nodes["linux"] = start(t, c, c.Nodes[0])
+	for !strings.Contains(behind.read(), "linux was out of reach") { // until mac has found it again
+	}
+
+	hosttest.Close(t, nodes["linux"])
+	subscriber.want("message __keyevent@0__:expired l1")
+}
+
 func TestTracking_OwnWriteAtAnyCopies(t *testing.T) {
 	atOneAndThreeCopies(t, func(t *testing.T, _ *configs.Config, nodes map[string]*host.Node) {
 		for i, write := range []string{"SET %s 2", "INCR %s", "DEL %s", "EXPIRE %s 100", "GETDEL %s", "SETBIT %s 9 1",
