@@ -89,10 +89,15 @@ func (l *Link) accept(carriers *sync.WaitGroup) {
 	}
 }
 
+// maxCatchUp is how much lost time a link makes up for. A busy machine would otherwise lower its rate, until the
+// timeouts of the servers expire.
+const maxCatchUp = time.Second
+
 // carry copies data from one end to the other. n is the length of conns just after both ends were added, so the
 // connection is cut once l.cut is at least n.
 func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 	part := make([]byte, 64<<10)
+	var late time.Duration
 	for {
 		size, err := from.Read(part)
 		begun := time.Now()
@@ -115,7 +120,9 @@ func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 		}
 
 		if perSecond > 0 {
-			time.Sleep(time.Duration(size)*time.Second/time.Duration(perSecond) - time.Since(begun))
+			due := begun.Add(time.Duration(size)*time.Second/time.Duration(perSecond) - late)
+			time.Sleep(time.Until(due))
+			late = min(time.Since(due), maxCatchUp)
 		}
 	}
 }
