@@ -96,7 +96,7 @@ func replyCommandKeys(s *session, c *call) error {
 	case err != nil:
 		return command.Error("ERR Invalid number of arguments specified for command")
 	}
-	writeKeys(&s.out, cmd.keys.List(c.Args[2:]))
+	s.out.Bulks(cmd.keys.List(c.Args[2:]))
 	return nil
 }
 

@@ -132,13 +132,16 @@ func (w *Writer) Verbatim(s string) {
 	w.Buf = append(append(append(w.Buf, "txt:"...), s...), '\r', '\n')
 }
 
-// Command appends a command of the given arguments.
-func (w *Writer) Command(args ...[]byte) {
-	w.Array(len(args))
-	for _, a := range args {
-		w.Bulk(a)
+// Bulks appends an array of bulk strings.
+func (w *Writer) Bulks(items [][]byte) {
+	w.Array(len(items))
+	for _, item := range items {
+		w.Bulk(item)
 	}
 }
+
+// Command appends a command of the given arguments.
+func (w *Writer) Command(args ...[]byte) { w.Bulks(args) }
 
 func (w *Writer) line(kind byte, s string) {
 	w.Buf = append(append(append(w.Buf, kind), s...), '\r', '\n')
