@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -11,6 +12,7 @@ import (
 	"dht/client/dhttest"
 	"dht/events"
 	"dht/nodes/feed"
+	"dht/nodes/nodetest/needs"
 )
 
 func TestWatch_NamesTheLimit(t *testing.T) {
@@ -70,4 +72,37 @@ func TestMirror_AmongManyCatchesUpByListing(t *testing.T) {
 	if gets != 1 {
 		t.Errorf("it has read %d keys, want only the deleted one", gets)
 	}
+}
+
+// A node orders only the requests on one subject. A probe that it handled after the closing request would hold a place
+// for a whole lease.
+func TestWatch_ClosingFollowsItsProbes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newClusterOn(t, oneNodeMap(), standalone(t).URL())
+	mirror := must(c.client().Mirror(t.Context(), nil))
+	requests := must(c.connect().SubscribeSync(events.NewSubjects("").Node("linux", events.OpKeys)))
+	awaitLease := func(closing bool) {
+		t.Helper()
+		for {
+			m, err := requests.NextMsg(needs.Patience)
+			if err != nil {
+				t.Fatalf("waiting for a request with closing = %v: %v", closing, err)
+			}
+			lease := time.Duration(must(events.DecodeRequestsOf(events.OpKeys, m.Data))[0].Feed) * time.Second
+			if lease > 0 && (lease == feed.ClosingLease) == closing {
+				return
+			}
+		}
+	}
+
+	c.close("linux")
+	c.until(func() bool { return !mirror.Current() }, "the mirror does not miss linux")
+	awaitLease(false)
+	if err := mirror.Close(); err != nil {
+		t.Fatal(err)
+	}
+	awaitLease(true)
 }
