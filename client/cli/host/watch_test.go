@@ -7,10 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"dht/client"
 	"dht/configs"
 	"dht/events"
 	"dht/nodes/access"
+	"dht/nodes/nodetest/needs"
 )
 
 // TestAccess_WatchEndsWhenPermissionIsLost changes a user while it watches. The watch must end with a refusal, and
@@ -88,7 +91,7 @@ func TestAccess_WatchByRole(t *testing.T) {
 func (l securedNode) connect(t *testing.T, user string) *client.Client {
 	t.Helper()
 	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user,
-		Password: "secret"})
+		Password: "secret", NATS: []nats.Option{nats.Timeout(needs.Patience)}})
 	if err != nil {
 		t.Fatal(err)
 	}
