@@ -240,7 +240,11 @@ func TestRepair_LeavesLongValuesToTheirCoordinator(t *testing.T) {
 		c := run(t, threeNodes(t, 0), path{})
 		c.set(func(p *path) { p.cut = "c" }) // so that all nodes compare afterwards
 		time.Sleep(10 * time.Second)
+
+		// c must know of both nodes before its next round. If it has heard only b, it fetches the value from there.
+		synctest.Wait()
 		c.set(func(p *path) { p.cut = "" })
+		c.exchangeHeartbeats()
 
 		c.write(writes{count: 1, valueSize: size, missedBy: "c"})
 		delivery := c.nodes["a"].Members().Link("c")

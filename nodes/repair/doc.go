@@ -69,7 +69,8 @@
 //
 // A value of 32 KiB or more is not sent while the coordinator of its write, the node that sends the write to the
 // owners, may still be delivering it. The coordinator knows when its delivery is complete. The other nodes do not know
-// that, so they leave a new value alone for as long as its transfer would take at 20 KiB/s.
+// that, so they leave a new value alone for as long as its transfer would take at 20 KiB/s. Only a node that has just
+// returned may fetch it at once from one of them, because most deliveries to it have failed.
 //
 // # Failures
 //
