@@ -79,7 +79,7 @@ func TestRun_Restarts(t *testing.T) {
 
 func TestRun_RestartOutlastsAnOutage(t *testing.T) {
 	c := newLockCluster(t)
-	r := c.runRestarting(logsA)
+	r := c.runRestarting(strings.Replace(logsA, "(", "(trap 'echo resized > signal' WINCH; ", 1))
 
 	c.stop("android")
 	c.await("stderr", "keeps running with its variables")
@@ -91,6 +91,10 @@ func TestRun_RestartOutlastsAnOutage(t *testing.T) {
 	c.ready()
 	c.dht("put", "app/A", "2")
 	c.await("log", "start 2\n")
+
+	// The guard learns of an instance only after its start. A signal is passed on after that.
+	_ = r.cmd.Process.Signal(syscall.SIGWINCH)
+	c.await("signal", "resized")
 
 	// The guard stops the descendants too.
 	_ = r.cmd.Process.Kill()
