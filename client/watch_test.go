@@ -35,7 +35,7 @@ func (c *cluster) watch(cl *client.Client, prefix string) (next func() (client.C
 		defer hang.Stop()
 		change, err, ok := pull()
 		if !ok {
-			c.t.Fatalf("the watch has ended, or has yielded nothing for %v", needs.Patience)
+			c.t.Fatalf("the watch was closed, or yielded nothing for %v", needs.Patience)
 		}
 		return change, err
 	}, stop

@@ -32,7 +32,7 @@ func KnownAbsent(n *Node, peer string) bool {
 	return !n.bus.Connecting() && n.bus.Absent != nil && n.bus.Absent(peer)
 }
 
-// BeforeStoreCloses makes [Node.Close] call f after the change feed has ended, and before it closes the store.
+// BeforeStoreCloses makes [Node.Close] call f between closing the bus and closing the store.
 func BeforeStoreCloses(n *Node, f func()) {
 	i := slices.IndexFunc(n.parts, func(p part) bool { return p.name == "store" })
 	n.parts = slices.Insert(n.parts, i+1, part{"test", func() error { f(); return nil }})
