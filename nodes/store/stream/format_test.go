@@ -37,7 +37,7 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.8.0 have written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.9.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
 	const settings = `{"entries":[]}`
 	t.Run("0.3.0", func(t *testing.T) { testReleasedFormat(t, "0a1b54d", "", nil) })
@@ -77,6 +77,15 @@ staged{"written":"01a2c71e-e904-7000-af56-5371233ef8ad","update":"delete","size"
 		if got, want := origin.Peers["mac"].String(), "01a2cb47-4702-7000-b8d0-4c2d56fafcc3"; got != want {
 			t.Errorf("the store of mac has the ID %s, want %s", got, want)
 		}
+	})
+	// This node was killed too.
+	t.Run("0.9.0", func(t *testing.T) {
+		const settings = `{"entries":{"node/linux":{"version":1798761301043,"value":{"tcp":"127.0.0.1:21258"}}},` +
+			`"imported_users":null}`
+		o := options(t)
+		o.Owner.Map = events.MapID{Epoch: 1, Hash: 0xbc70f6e58cbb3c60}
+		values := map[string]string{"hash": `{"$dht":"hash","value":{"name":"Ada"}}`}
+		testReleasedFormatWith(t, o, "2618eb2", settings, values)
 	})
 }
 
