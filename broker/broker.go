@@ -37,7 +37,7 @@ type Broker struct {
 	watcher    *watcher       // nil before the server is ready
 	dialPaused atomic.Bool    // a leaf's dialing is paused
 	dials      int            // how many other servers it dials at its start
-	redials    atomic.Int64   // calls of Redial
+	redials    atomic.Int64   // numbers the fragments that make URLs new to the server
 	probePolls atomic.Int32   // how many more polls ProbeRoutes is in effect for
 	close      sync.Once
 }

@@ -23,3 +23,13 @@ func (b *Broker) LiveRoutes() []*url.URL {
 	defer b.settings.mu.Unlock()
 	return b.settings.opts.Routes
 }
+
+// SetSlowHub gives a leaf another hub, and an hour for the handshake with it. It pauses the dialing.
+func (b *Broker) SetSlowHub(addr string) error {
+	b.dialPaused.Store(true)
+	return b.changeHubs(func(hub *server.RemoteLeafOpts) {
+		hub.URLs = Options{Hubs: []string{addr}, Nodes: hub.TLSConfig}.hubs()
+		hub.FirstInfoTimeout = time.Hour
+		hub.Disabled = true
+	})
+}

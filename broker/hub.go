@@ -2,7 +2,9 @@ package broker
 
 import (
 	"math"
-	"reflect"
+	"net/url"
+	"slices"
+	"strconv"
 
 	"github.com/nats-io/nats-server/v2/server"
 )
@@ -17,16 +19,42 @@ func (b *Broker) Dial(on bool) error {
 		return nil
 	}
 
-	err := b.change(func(o *server.Options) {
-		for _, hub := range o.LeafNode.Remotes {
-			hub.Disabled = !on
+	set := func(hub *server.RemoteLeafOpts) { hub.Disabled = !on }
+	err := b.changeHubs(set)
+
+	// The server refuses to enable an entry that it takes to be connecting. That can last for ever, if the entry was
+	// disabled while a connection ended. A new entry helps, but only as a last resort: it forgets which hub was to be
+	// tried next, and while an old one is stuck, each replacement leaves a goroutine that polls it.
+	if err != nil && on {
+		err = b.changeHubs(func(hub *server.RemoteLeafOpts) { hub.URLs = b.withNewFragment(hub.URLs) })
+		if err == nil {
+			err = b.changeHubs(set)
 		}
-	})
+	}
 
 	if err == nil {
 		b.dialPaused.Store(!on)
 	}
 	return err
+}
+
+// changeHubs applies set to the server's entry for the hubs, if it is a leaf.
+func (b *Broker) changeHubs(set func(*server.RemoteLeafOpts)) error {
+	return b.change(func(o *server.Options) {
+		for _, hub := range o.LeafNode.Remotes {
+			set(hub)
+		}
+	})
+}
+
+// withNewFragment returns copies of urls that lead to the same hubs, but have never been used. The server identifies
+// an entry by its URLs, so it creates a new one for them.
+func (b *Broker) withNewFragment(urls []*url.URL) (list []*url.URL) {
+	attempt := strconv.FormatInt(b.redials.Add(1), 10)
+	for _, u := range urls {
+		list = append(list, &url.URL{Scheme: u.Scheme, Host: u.Host, Fragment: attempt})
+	}
+	return list
 }
 
 // SetHubs replaces [Options.Hubs] of a leaf. The leaf drops its connection, and dials the hubs in their order. An empty
@@ -36,14 +64,15 @@ func (b *Broker) SetHubs(hubs []string) error {
 		return nil
 	}
 
-	err := b.change(func(o *server.Options) {
-		for _, hub := range o.LeafNode.Remotes {
-			if urls := (Options{Hubs: hubs, Nodes: hub.TLSConfig}).hubs(); !reflect.DeepEqual(urls, hub.URLs) {
-				hub.URLs = urls
-				hub.NoRandomize = true
-			}
-			hub.Disabled = true // drops the connection
+	isSameHub := func(a, b *url.URL) bool { return a.Scheme == b.Scheme && a.Host == b.Host }
+	err := b.changeHubs(func(hub *server.RemoteLeafOpts) {
+		urls := Options{Hubs: hubs, Nodes: hub.TLSConfig}.hubs()
+		if !slices.EqualFunc(urls, hub.URLs, isSameHub) {
+			// The server refuses the URLs of an earlier entry that it still takes to be connecting.
+			hub.URLs = b.withNewFragment(urls)
+			hub.NoRandomize = true
 		}
+		hub.Disabled = true // drops the connection
 	})
 	if err != nil {
 		return err

@@ -175,6 +175,60 @@ func TestBroker_DialDuringAHandshake(t *testing.T) {
 	}
 }
 
+// A race in the server can leave its entry for the hubs marked as connecting for ever. A handshake that never ends
+// has the same effect.
+func TestBroker_DialsAgainAfterAStuckAttempt(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes long")
+	}
+	t.Parallel()
+	nodes := certificates(t)
+	for _, scheme := range []string{"", "ws://"} {
+		for name, steps := range map[string]func(leaf *broker.Broker, hub string) error{
+			"pause": func(leaf *broker.Broker, _ string) error { return errors.Join(leaf.Dial(false), leaf.Dial(true)) },
+			"other hubs and back": func(leaf *broker.Broker, hub string) error {
+				return errors.Join(leaf.SetHubs([]string{hub, hub}), leaf.SetHubs([]string{hub}))
+			},
+			"same hubs": func(leaf *broker.Broker, hub string) error { return leaf.SetHubs([]string{hub}) },
+		} {
+			t.Run(scheme+name, func(t *testing.T) {
+				t.Parallel()
+				unused, addr := needs.Addr(t), needs.Addr(t)
+				leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{scheme + unused}, Nodes: nodes.Nodes()})
+				if err := leaf.SetSlowHub(scheme + addr); err != nil {
+					t.Fatal(err)
+				}
+				stallHandshake(t, leaf, addr)
+
+				open(t, broker.Options{Name: "hub", Hub: scheme + addr, Nodes: nodes.Nodes()})
+				if err := steps(leaf, scheme+addr); err != nil {
+					t.Fatal(err)
+				}
+				awaitJoined(t, leaf)
+			})
+		}
+	}
+}
+
+// stallHandshake makes a paused leaf dial addr, and leaves that connection without an answer. It then frees addr.
+func stallHandshake(t *testing.T, leaf *broker.Broker, addr string) {
+	t.Helper()
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+
+	if err := leaf.Dial(true); err != nil {
+		t.Fatal(err)
+	}
+	conn, err := listener.Accept()
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = conn.Close() })
+}
+
 // Open turns dialing on by a reload, which must work with all other options.
 func TestLeaf_JoinsWithOtherRoles(t *testing.T) {
 	t.Parallel()
