@@ -69,8 +69,12 @@ const All Set = 1<<count - 1
 //   - Without Reconciliation, a refill does not wait for the node's ballot floor.
 //
 // The others count as lacking, because the node may have been downgraded, and their fallbacks are only slower. So after
-// a restart, a single node that is down makes writes take more round trips.
+// a restart, a single node that is down makes writes take more round trips, except as [AmongOwners] says.
 const Assumed Set = 1<<Intents | 1<<Authors | 1<<Reconciliation
+
+// AmongOwners has the features whose messages pass only between the owners of a key, so that a node that stores nothing
+// need not have them. The features of transactions are not among them, because any node may resolve an intent.
+const AmongOwners Set = 1<<Guests | 1<<Recalls
 
 // Has reports whether f is in the set.
 func (s Set) Has(f Feature) bool { return s&(1<<f) != 0 }

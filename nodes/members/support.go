@@ -3,6 +3,7 @@ package members
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"dht/events"
 	"dht/events/feature"
@@ -17,7 +18,8 @@ func (t *Table) Supports(name string, f feature.Feature) bool {
 	return t.featuresOf(name).Has(f)
 }
 
-// AllSupport is like [Table.Supports] for all other nodes of the maps in use.
+// AllSupport is like [Table.Supports] for all other nodes of the maps in use. For the features of
+// [feature.AmongOwners], it ignores the nodes that store nothing under all those maps.
 func (v *View) AllSupport(f feature.Feature) bool { return v.common.Has(f) }
 
 // featuresOf returns the features of another node. The caller holds mu.
@@ -28,13 +30,27 @@ func (t *Table) featuresOf(name string) feature.Set {
 	return t.members[name].features
 }
 
-// commonFeatures returns the features that all the named nodes have. The caller holds mu.
-func (t *Table) commonFeatures(names []string) feature.Set {
+// commonFeatures returns the features for which [View.AllSupport] is to hold in v. The caller holds mu.
+func (t *Table) commonFeatures(v *View) feature.Set {
 	common := feature.All
-	for _, name := range names {
-		common &= t.featuresOf(name)
+	for _, name := range v.others() {
+		features := t.featuresOf(name)
+		// Otherwise a laptop that has been off since this node started would disable these features.
+		if !v.mayOwnKeys(name) {
+			features |= feature.AmongOwners
+		}
+		common &= features
 	}
 	return common
+}
+
+// mayOwnKeys reports whether a node may own keys under a map in use.
+func (v *View) mayOwnKeys(name string) bool {
+	if v.Earlier == nil && !v.HandoverDone() { // the earlier maps are unknown
+		return true
+	}
+	owns := func(m *placement.Map) bool { return m.Index(name) >= 0 && !m.StoresNothing(name) }
+	return owns(v.Map) || slices.ContainsFunc(v.Earlier, owns)
 }
 
 // CheckSupport returns [events.ErrRefused] if next uses a feature that a member's release lacks. If strict is set, a
