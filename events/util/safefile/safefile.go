@@ -98,6 +98,10 @@ func Symlink(target, path string) error {
 	return syncDir(filepath.Dir(path))
 }
 
+// Sync makes the contents of a file, or the entries of a directory, survive a power cut. It is for changes that another
+// program has made, and for deletions. It does nothing on systems other than Unix.
+func Sync(path string) error { return syncDir(path) }
+
 // MkdirAll creates a private directory and its missing parents, and calls [Adopt] for each.
 func MkdirAll(dir string) error {
 	dir = filepath.Clean(dir)

@@ -28,6 +28,7 @@ chmod 755 bin/* .. ../..; chown -R 65534:65534 .' <<'EOF'
 #!/bin/sh
 echo "$*" >>~/calls
 case $2 in stop) touch ~/stopped ;; restart) rm -f ~/stopped ;; is-active) exec test ! -e ~/stopped ;; esac
+case $2 in enable) rm -f ~/disabled ;; is-enabled) exec test ! -e ~/disabled ;; esac
 if [ -e ~/linger ]; then echo Linger=yes; else echo Linger=no; fi
 EOF`).wait(true)
 	m.env = []string{"PATH=" + m.dir + "/bin:" + os.Getenv("PATH")}
@@ -88,8 +89,9 @@ func TestService_InstallAndJoin(t *testing.T) {
 	}
 	run(pi, "dht get greeting").wait(true).await("^hello$")
 
-	run(pi, "dht service status").wait(true).await("pi is running")
+	run(pi, "dht service status").wait(true).await("pi is running, and starts at boot")
 	run(pi, "dht service start").wait(true).await("already running")
+	checkDisabledService(func(command string) *process { return run(pi, command) })
 	run(pi, "dht service stop").wait(true).await("or with: dht service start")
 	unit.stop()
 	run(pi, "dht service status --json").wait(false).await(`"node":"pi","running":false`)
@@ -111,6 +113,16 @@ func TestService_InstallAndJoin(t *testing.T) {
 	run(pi, "dht service uninstall pi").wait(true).await("Removed")
 	run(pi, "cat calls").wait(true).await("(?s)enable dht-home-pi.*restart dht-home-pi.*disable --now dht-home-pi")
 	run(pi, "test -e dht/home/pi/node.json -a ! -e .config/systemd/user/dht-home-pi.service").wait(true)
+}
+
+// checkDisabledService checks that no command promises a start at boot while a running service is disabled.
+func checkDisabledService(run func(command string) *process) {
+	run("touch disabled").wait(true)
+	run("dht service status").wait(true).await("does not start at boot.*run: dht service install")
+	run("dht service stop").wait(true).await("does not start at boot.*run: dht service install")
+
+	run("dht service install").wait(true)
+	run("dht service status").wait(true).await("is running, and starts at boot")
 }
 
 func TestService_MovedDirectoryAndRedis(t *testing.T) {

@@ -57,7 +57,8 @@ func plist(s service, log string) string {
 // launchd returns the plan for a service on macOS. The service is a launchd daemon that runs as the user. The
 // alternative, a launchd agent, would run only while the user is logged in, and macOS may deny it the local network.
 func launchd(s service) plan {
-	path := "/Library/LaunchDaemons/" + s.name() + ".plist"
+	const daemons = "/Library/LaunchDaemons"
+	path := daemons + "/" + s.name() + ".plist"
 	draft := s.home + "/Library/Caches/" + s.name() + ".plist"
 	logs := s.home + "/Library/Logs"
 	log := logs + "/" + s.name() + ".log"
@@ -82,12 +83,14 @@ func launchd(s service) plan {
 			// Only root may write to path, so the file is written elsewhere first.
 			writeFile{draft, plist(s, log), 0o600},
 			must("sudo", "install", "-m", "644", "-o", "root", "-g", "wheel", draft, path),
+			syncPaths{logs, path, daemons},
 			remove(draft),
 		},
-		uninstall:  slices.Concat(stop, []step{must("sudo", "rm", path)}),
+		uninstall:  slices.Concat(stop, []step{must("sudo", "rm", path), syncPaths{daemons}}),
 		stop:       stop,
 		restart:    slices.Concat(stop, []step{start}),
 		running:    must("launchctl", "print", target).printing("state = running"),
+		enabled:    must("test", "-e", path),
 		log:        fileLog(log),
 		installed:  path,
 		definition: path,
