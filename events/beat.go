@@ -75,6 +75,10 @@ type Beat struct {
 	// Published counts the Redis pub/sub messages of this run, so that the other nodes notice when they have missed the
 	// last ones. It is 0 up to release 0.8.0.
 	Published uint64 `json:"published,omitempty"`
+	// PublishedByApp divides Published among the applications, so that a loss disconnects only the subscribers that it
+	// concerns. It holds up to 65 entries of the form APP=COUNT, separated by spaces. APP is a hash of the channels'
+	// prefix, or * for all further applications. It is empty up to release 0.9.0.
+	PublishedByApp string `json:"published_by_app,omitempty"`
 }
 
 // Message returns the encoded heartbeat.

@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/bus"
+	"dht/nodes/published"
 )
 
 // Messages pass between NATS clients and the nodes' channels in both directions. A node does not receive its own.
@@ -20,7 +21,7 @@ func TestChannels_WithNATSClients(t *testing.T) {
 	received := make(chan message, 16)
 	for to, c := range map[string]*bus.Channels{"one": one, "other": other} {
 		stop, err := c.Listen(func(channel, text []byte) { received <- message{to, string(channel), string(text)} },
-			func(why string) { t.Errorf("%s reports a loss: %s", to, why) })
+			func(loss published.Loss) { t.Errorf("%s reports a loss: %s", to, loss.Why) })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -14,14 +14,16 @@ import (
 	"dht/events"
 	"dht/events/util/sleep"
 	"dht/nodes/members"
+	"dht/nodes/published"
 )
 
 // listener is a subscription to all channels. It reports the messages that it misses.
 type listener struct {
 	channels *Channels
 	handle   func(channel, message []byte)
-	lost     func(why string)
+	lost     func(published.Loss)
 	tally    tally
+	absence  absence
 }
 
 // Listen calls handle with each message that others publish on any channel, until stop is called. It returns when the
@@ -30,13 +32,16 @@ type listener struct {
 // It calls lost, from any goroutine, when messages may have been lost. Other nodes number their messages for that.
 // Those of NATS clients, of nodes up to release 0.8.0 and of the largest size have no numbers, so their loss shows only
 // if this connection breaks or falls behind.
-func (c *Channels) Listen(handle func(channel, message []byte), lost func(why string)) (stop func(), err error) {
+func (c *Channels) Listen(handle func(channel, message []byte), lost func(published.Loss)) (stop func(), err error) {
 	conn, err := c.connection()
 	if err != nil {
 		return nil, err
 	}
 
 	l := &listener{channels: c, handle: handle, lost: lost}
+	if c.Node != nil {
+		l.absence.interval = c.Node.BeatInterval.Duration()
+	}
 	sub, err := conn.Subscribe(c.subjects.Channels(), l.receive)
 	if err != nil {
 		return nil, unreachable(err)
@@ -52,6 +57,7 @@ func (c *Channels) Listen(handle func(channel, message []byte), lost func(why st
 	if c.Node != nil {
 		// Heartbeats cover the nodes that do not respond, and the processes that have ended.
 		l.tally.start(slices.Concat(c.announced(), c.awaitNodes(conn)))
+		l.checkAbsence()
 		running.Go(func() { l.compareHeartbeats(ctx) })
 	}
 	return func() {
@@ -62,21 +68,41 @@ func (c *Channels) Listen(handle func(channel, message []byte), lost func(why st
 	}, nil
 }
 
-// reportLoss tells all listeners that the connection may have lost messages.
-func (c *Channels) reportLoss(why string) {
-	for l := range c.listeners.Range {
-		l.(*listener).lost(why)
+// reportLoss tells all listeners that the connection may have lost messages of any application. away names the trouble;
+// see [absence].
+func (c *Channels) reportLoss(why, away string) {
+	for key := range c.listeners.Range {
+		l := key.(*listener)
+		l.absence.record(away, time.Now())
+		l.lost(published.Loss{Why: why, Away: away, Apps: []published.App{published.AnyApp}})
 	}
 }
 
 func (l *listener) receive(m *nats.Msg) {
-	number, isNumbered := parseNumber(m.Header.Get(numberHeader))
-	lost := isNumbered && l.tally.receive(number)
-
 	l.handle(l.channels.subjects.ChannelOf(m.Subject), m.Data)
-	if lost {
-		l.lost(lostOnTheWay)
+
+	if numbers, isNumbered := parseNumbers(m.Header); isNumbered {
+		if g, lost := l.tally.receive(numbers, time.Now()); lost {
+			l.reportGap(g)
+		}
 	}
+}
+
+// reportGap reports a loss that the tally has found.
+func (l *listener) reportGap(g gap) {
+	l.checkAbsence() // after a freeze, a message can arrive before the periodic check runs
+	l.lost(published.Loss{Why: lostOnTheWay, Away: l.absence.explain(g.noticed), Apps: g.apps})
+}
+
+// checkAbsence records whether this node is away.
+func (l *listener) checkAbsence() {
+	c := l.channels
+	l.absence.check(func() (now time.Time, inMinority bool, hub HubLink) {
+		if c.Hub != nil {
+			hub = c.Hub()
+		}
+		return time.Now(), c.Node.Members().InMinorityOnBus(c.Node.Clock.Now()), hub
+	})
 }
 
 // announced returns what each node has last announced to have published.
@@ -91,9 +117,10 @@ func (c *Channels) announced() (list []members.Published) {
 func (l *listener) compareHeartbeats(ctx context.Context) {
 	node := l.channels.Node
 	for sleep.For(ctx, node.UntilHeartbeat()) == nil {
+		l.checkAbsence()
 		for _, announced := range l.channels.announced() {
-			if l.tally.compare(announced, node.Clock.Now(), l.channels.timeout()) {
-				l.lost(lostOnTheWay)
+			if g, lost := l.tally.compare(announced, time.Now(), l.channels.timeout()); lost {
+				l.reportGap(g)
 			}
 		}
 	}
@@ -105,13 +132,19 @@ const lostOnTheWay = "published messages were lost on the way from another node"
 // number.
 const numberHeader = "Dht-Number"
 
-// maxHeaderBytes is more than the encoded header takes.
-const maxHeaderBytes = 128
+// appNumberHeader numbers a node's messages within their application. Its value is one entry of
+// [events.Beat.PublishedByApp].
+const appNumberHeader = "Dht-App-Number"
 
-func formatNumber(p members.Published) string { return fmt.Sprint(p.Run, " ", p.Count) }
+// maxHeaderBytes is more than the encoded headers take.
+const maxHeaderBytes = 160
 
-func parseNumber(text string) (p members.Published, ok bool) {
-	run, count, ok := strings.Cut(text, " ")
+func formatNumbers(p members.Published) nats.Header {
+	return nats.Header{numberHeader: {fmt.Sprint(p.Run, " ", p.Count)}, appNumberHeader: {p.ByApp}}
+}
+
+func parseNumbers(h nats.Header) (p members.Published, ok bool) {
+	run, count, ok := strings.Cut(h.Get(numberHeader), " ")
 	if !ok {
 		return p, false
 	}
@@ -119,6 +152,7 @@ func parseNumber(text string) (p members.Published, ok bool) {
 	var runErr, countErr error
 	p.Run, runErr = events.ParseVersion([]byte(run))
 	p.Count, countErr = strconv.ParseUint(count, 10, 64)
+	p.ByApp = h.Get(appNumberHeader)
 	return p, runErr == nil && countErr == nil
 }
 
@@ -137,7 +171,7 @@ func (c *Channels) awaitNodes(conn *nats.Conn) []members.Published {
 	names := table.View().Names()
 	query := c.Node.NewInfoQuery().Message()
 
-	published := make([]members.Published, len(names))
+	reports := make([]members.Published, len(names))
 	var requests sync.WaitGroup
 	for i, name := range names {
 		if name == c.Node.Name || !c.isUp(name) {
@@ -150,10 +184,10 @@ func (c *Channels) awaitNodes(conn *nats.Conn) []members.Published {
 				return
 			}
 			if info, err := events.DecodeInfo(reply.Data); err == nil {
-				published[i] = members.Published{Run: info.ID, Count: info.Published}
+				reports[i] = members.Published{Run: info.ID, Count: info.Published, ByApp: info.PublishedByApp}
 			}
 		})
 	}
 	requests.Wait()
-	return published
+	return reports
 }

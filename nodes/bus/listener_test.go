@@ -3,6 +3,7 @@ package bus_test
 import (
 	"cmp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,8 +14,11 @@ import (
 	"dht/nodes/bus"
 	"dht/nodes/members"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/published"
 	"dht/nodes/replica"
 )
+
+const shop, notes = "redis-app-shop/", "redis-app-notes/"
 
 func channelsOf(t *testing.T, conn *nats.Conn, node *replica.Node) *bus.Channels {
 	c := bus.NewChannels(conn, events.NewSubjects(""))
@@ -23,12 +27,12 @@ func channelsOf(t *testing.T, conn *nats.Conn, node *replica.Node) *bus.Channels
 	return c
 }
 
-// listenTo returns the sizes of the messages that c receives, and the reasons of its losses.
-func listenTo(t *testing.T, c *bus.Channels) (sizes chan int, losses chan string) {
+// listenTo returns the sizes of the messages that c receives, and its losses.
+func listenTo(t *testing.T, c *bus.Channels) (sizes chan int, losses chan published.Loss) {
 	t.Helper()
 	sizes = make(chan int, 100)
-	losses = make(chan string, 100)
-	stop, err := c.Listen(func(_, text []byte) { sizes <- len(text) }, func(why string) { losses <- why })
+	losses = make(chan published.Loss, 100)
+	stop, err := c.Listen(func(_, text []byte) { sizes <- len(text) }, func(l published.Loss) { losses <- l })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,7 +54,7 @@ func TestChannels_ReportLostMessages(t *testing.T) {
 		}
 		needs.Until(t, "mac counts as down", func() bool { return linux.Members().Up("mac", time.Now()) })
 
-		mac.CountPublished() // before the subscription, and before the next heartbeat
+		mac.CountPublished([]byte("news")) // before the subscription, and before the next heartbeat
 		sizes, losses := listenTo(t, channelsOf(t, conn, linux))
 		want := func(what string, after time.Duration, messages, lost int) {
 			t.Helper()
@@ -66,17 +70,67 @@ func TestChannels_ReportLostMessages(t *testing.T) {
 		publish(1)
 		want("no loss", time.Minute, 3, 0)
 
-		mac.CountPublished()
+		mac.CountPublished([]byte("news"))
 		publish(1)
 		want("a gap", time.Millisecond, 4, 1)
 
-		mac.CountPublished()
+		mac.CountPublished([]byte("news"))
 		want("the last message", 10*time.Second, 4, 2)
 		want("afterwards", time.Minute, 4, 2)
 
-		mac.CountPublished()
+		mac.CountPublished([]byte("news"))
 		stopMac()
 		want("the last message before a stop", time.Minute, 4, 3)
+	})
+}
+
+// A loss says whether the receiving node was away, and which applications have missed a message.
+func TestChannels_ExplainALoss(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, _ := inProcess(t)
+		conn, linux, mac, stopMac := pair(t, dial)
+		needs.Until(t, "mac counts as down", func() bool { return linux.Members().Up("mac", time.Now()) })
+		<-time.After(time.Minute)
+
+		var sentToHub atomic.Int64
+		sentToHub.Store(100)
+		channels := channelsOf(t, conn, linux)
+		channels.Hub = func() bus.HubLink { return bus.HubLink{Server: "hub", Sent: sentToHub.Load()} }
+		mac.CountPublished([]byte(notes + "saved")) // before the subscription, and before the next heartbeat
+		_, losses := listenTo(t, channels)
+
+		loseOrder := func(away string) {
+			t.Helper()
+			mac.CountPublished([]byte(shop + "orders"))
+			loss := <-losses
+			isAway := loss.Away != ""
+			if isAway != (away != "") || !strings.Contains(loss.Away, away) {
+				t.Errorf("the node was away because %q, want %q", loss.Away, away)
+			}
+			if !loss.Concerns(shop) || loss.Concerns(notes) {
+				t.Errorf("the loss concerns %q, want only shop", loss.Apps)
+			}
+		}
+		loseOrder("") // two of three nodes are up
+
+		sentToHub.Store(1)
+		loseOrder("hub")
+		<-time.After(time.Minute)
+		loseOrder("")
+
+		// linux is alone for a while. It notices a loss after its return.
+		stopMac()
+		<-time.After(time.Minute)
+		mac.CountPublished([]byte(shop + "orders"))
+		linux.HandleHeartbeat(mac.Heartbeat(), events.PathTCP)
+		if !linux.Members().InMinorityOnBus(time.Now()) {
+			t.Error("a heartbeat over TCP counts as contact on the bus")
+		}
+		linux.HandleHeartbeat(mac.Heartbeat(), events.PathNATS)
+		loss := <-losses
+		if !strings.Contains(loss.Away, "fewer than half") {
+			t.Errorf("got the loss %+v, want one in a minority", loss)
+		}
 	})
 }
 
@@ -94,7 +148,7 @@ func TestChannels_IgnoreAnEarlierProcess(t *testing.T) {
 
 		_, losses := listenTo(t, channelsOf(t, conn, linux))
 		if <-time.After(time.Minute); len(losses) > 0 {
-			t.Errorf("got the loss %q, want none", <-losses)
+			t.Errorf("got the loss %+v, want none", <-losses)
 		}
 	})
 }
@@ -114,16 +168,18 @@ func TestChannels_ReportAnInterruption(t *testing.T) {
 	if err := own.ForceReconnect(); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "the loss", losses)
+	if loss := await(t, "the loss", losses); loss.Away == "" || !loss.Concerns(shop) {
+		t.Errorf("got the loss %+v, want this node's own, for all applications", loss)
+	}
 }
 
 // The NATS library drops the messages that a blocked handler leaves no room for.
 func TestChannels_ReportAnOverflow(t *testing.T) {
 	conn := connect(t, openBroker(t))
-	losses := make(chan string, 1)
+	losses := make(chan published.Loss, 1)
 	release := make(chan struct{})
 	stop, err := channelsOf(t, conn, nil).Listen(func(_, _ []byte) { <-release },
-		func(why string) { chans.TrySend(losses, why) })
+		func(l published.Loss) { chans.TrySend(losses, l) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,8 +193,9 @@ func TestChannels_ReportAnOverflow(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if why := await(t, "the loss", losses); !strings.Contains(why, "faster") {
-		t.Errorf("got the loss %q, want an overflow", why)
+	loss := await(t, "the loss", losses)
+	if !strings.Contains(loss.Why, "faster") || loss.Away == "" || !loss.Concerns(shop) {
+		t.Errorf("got the loss %+v, want this node's overflow, for all applications", loss)
 	}
 }
 
@@ -148,7 +205,8 @@ func TestChannels_StoppedListenerReceivesNothing(t *testing.T) {
 		dial, _ := inProcess(t)
 		conn, linux, mac, _ := pair(t, dial)
 		channels := channelsOf(t, conn, linux)
-		stop, err := channels.Listen(func(_, _ []byte) { t.Error("the stopped listener has a message") }, func(string) {})
+		stop, err := channels.Listen(func(_, _ []byte) { t.Error("the stopped listener has a message") },
+			func(published.Loss) {})
 		if err != nil {
 			t.Fatal(err)
 		}

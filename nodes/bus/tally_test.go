@@ -2,12 +2,14 @@ package bus
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"dht/events"
 	"dht/nodes/members"
+	"dht/nodes/published"
 )
 
 // In a script, "m3" is the arrival of message 3, "h3" a heartbeat that announces it, and "s3" the start of the reports
@@ -44,13 +46,73 @@ func TestTally(t *testing.T) {
 			case 's':
 				all.start([]members.Published{p})
 			case 'm', 'M':
-				lost = all.receive(p)
+				_, lost = all.receive(p, time.Unix(int64(i), 0))
 			default:
-				lost = all.compare(p, time.Unix(int64(i), 0), 2*time.Second)
+				_, lost = all.compare(p, time.Unix(int64(i), 0), 2*time.Second)
 			}
 			if lost != strings.HasSuffix(step, "!") {
 				t.Errorf("%s: step %d of %q: lost = %t", name, i+1, script, lost)
 			}
 		}
+	}
+}
+
+func TestTally_NamesTheApplications(t *testing.T) {
+	var all tally
+	all.start([]members.Published{{Count: 7, ByApp: "a=4 b=3"}})
+
+	for second, tt := range []struct {
+		name      string
+		isMessage bool // or else a heartbeat
+		count     uint64
+		byApp     string
+		want      string // the applications, and the second in which the loss was noticed
+	}{
+		{"before the start", false, 7, "a=4 b=3", ""},
+		{"no loss", true, 8, "a=5", ""},
+		{"a gap of the same application", true, 10, "a=7", "[a] 2"},
+		{"a gap of others", true, 13, "a=8", "[] 3"},
+		{"a message shows one", true, 14, "b=5", "[b] 3"},
+		{"a heartbeat shows the other", false, 14, "a=8 b=5 c=1", "[c] 3"},
+		{"only once", false, 14, "a=8 b=5 c=1", ""},
+		{"a late heartbeat", false, 8, "a=5 b=3", ""},
+		{"the last messages may be on their way", false, 16, "a=8 b=6 c=2", ""},
+		{"they are lost", false, 16, "a=8 b=6 c=2", "[b c] 8"},
+		{"afterwards", true, 17, "a=9", ""},
+		{"a message of release 0.9.0", true, 18, "", ""},
+		{"a gap in those", true, 20, "", "[*] 12"},
+		{"its heartbeat", false, 21, "", ""},
+		{"its last message is lost", false, 21, "", "[*] 13"},
+	} {
+		p := members.Published{Count: tt.count, ByApp: tt.byApp}
+		now := time.Unix(int64(second), 0)
+		var g gap
+		var lost bool
+		if tt.isMessage {
+			g, lost = all.receive(p, now)
+		} else {
+			g, lost = all.compare(p, now, time.Second)
+		}
+
+		got := ""
+		if lost {
+			got = fmt.Sprint(slices.Sorted(slices.Values(g.apps)), g.noticed.Unix())
+		}
+		if got != tt.want {
+			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+// Any client of the bus can send the headers.
+func TestTally_BoundsTheApplications(t *testing.T) {
+	var all tally
+	for i := range uint64(1000) {
+		if _, lost := all.receive(members.Published{Count: i, ByApp: fmt.Sprintf("%d=5", i)}, time.Time{}); lost {
+			t.Fatal("a loss was reported before the start")
+		}
+	}
+	if got := len(all.publisher(events.Version{}).byApp); got != published.MaxApps+1 {
+		t.Errorf("the tally has %d applications, want %d", got, published.MaxApps+1)
 	}
 }

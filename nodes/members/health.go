@@ -29,6 +29,32 @@ func (t *Table) CheckQuorum(now time.Time) error {
 		events.ErrOwnerOffline, working, len(voters))
 }
 
+// InMinorityOnBus reports whether this node reaches fewer than half of the voting nodes on the bus. It counts itself if
+// it votes. Unlike [Table.CheckQuorum], it ignores TCP and the health of disks, on which pub/sub does not depend.
+func (t *Table) InMinorityOnBus(now time.Time) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+
+	voters := t.next.Map.Voters()
+	reached := 0
+	for _, name := range voters {
+		if name == t.self.Name || t.isOnBus(name, now) {
+			reached++
+		}
+	}
+	return 2*reached < len(voters)
+}
+
+// isOnBus reports whether a peer has recently sent a message on the bus. The caller holds mu.
+func (t *Table) isOnBus(name string, now time.Time) bool {
+	m := t.members[name]
+	if m == nil {
+		return false
+	}
+	interval := max(m.beatInterval, t.self.BeatInterval) // a leaf receives heartbeats only in reply to its own
+	return m.sentSince(events.PathNATS, now.Add(-presence.UpFor(interval)))
+}
+
 // isWorking reports whether a peer counts toward a quorum. The caller holds mu.
 func (t *Table) isWorking(name string, now time.Time) bool {
 	m := t.members[name]

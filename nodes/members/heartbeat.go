@@ -55,7 +55,7 @@ func (t *Table) Beat(b events.Beat, path events.LinkPath, now time.Time) (ask bo
 	m := t.member(b.Node)
 	// Remember which store the node has and its newest version, so that an outdated store can be recognized later.
 	t.observeHolding(b.Node, b.Run, b.Newest, b.Origin, b.Filling)
-	m.observePublished(Published{b.Run, b.Published})
+	m.observePublished(Published{b.Run, b.Published, b.PublishedByApp})
 
 	// The node is shutting down.
 	if b.Going {

@@ -7,6 +7,7 @@ import "dht/events"
 type Published struct {
 	Run   events.Version
 	Count uint64
+	ByApp string // see [events.Beat.PublishedByApp]
 }
 
 // Published returns what another node has last announced. It is zero if the node has announced nothing.

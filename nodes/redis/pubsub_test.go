@@ -13,6 +13,7 @@ import (
 	"dht/nodes/feed"
 	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/published"
 	"dht/nodes/redis/redistest"
 )
 
@@ -41,7 +42,7 @@ func (w *busEndpoint) Publish(channel, message []byte) error {
 	return nil
 }
 
-func (w *busEndpoint) Listen(deliver func(channel, message []byte), _ func(string)) (stop func(), err error) {
+func (w *busEndpoint) Listen(deliver func(channel, message []byte), _ func(published.Loss)) (stop func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.listeners[w] = deliver

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"dht/configs"
@@ -98,6 +99,9 @@ func (n *Node) redisOptions() redis.Options {
 	if n.peers != nil {
 		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
 		channels.Node = n.node
+		if n.self.Leaf && n.broker != nil {
+			channels.Hub = n.hubLink
+		}
 		channels.Do = func(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
 			n.bus.Coordinator.Do(op, r, within, reply) // n.bus is opened after the Redis server
 		}
@@ -105,4 +109,9 @@ func (n *Node) redisOptions() redis.Options {
 		o.Channels = channels
 	}
 	return o
+}
+
+// hubLink implements [bus.Channels.Hub].
+func (n *Node) hubLink() bus.HubLink {
+	return bus.HubLink{Server: strings.Join(n.broker.Joined(), " "), Sent: n.broker.SentToHub()}
 }

@@ -2,8 +2,7 @@
 // node. It knows no connection: a [Subscriber] is a function that takes the encoded messages.
 //
 // Messages come from PUBLISH on any node. Notifications and invalidations come from the change feed (package feed).
-// Both can be lost. A client must not stay unaware of that: its cache is flushed, and a subscriber is told or
-// disconnected.
+// Both can be lost. Then caches are flushed, and subscribers are told or disconnected; see stale.go.
 //
 // Read registry.go first, then notify.go for notifications, and tracking.go for client-side caching. A space is the
 // prefix of an application's keys and channels; see package database. The registry stores channels with that prefix,
@@ -12,6 +11,7 @@ package pubsub
 
 import (
 	"context"
+	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"dht/nodes/feed"
+	"dht/nodes/published"
 	"dht/nodes/redis/command"
 	"dht/nodes/redis/glob"
 )
@@ -29,7 +30,7 @@ type Bus interface {
 	Publish(channel, message []byte) error
 	// Listen calls handle for each message from another node, until stop is called. It calls lost, possibly on another
 	// goroutine, when messages may have been lost.
-	Listen(handle func(channel, message []byte), lost func(why string)) (stop func(), err error)
+	Listen(handle func(channel, message []byte), lost func(published.Loss)) (stop func(), err error)
 	// Watch passes the change feed to h, until stop is called. While the feed is incomplete, it calls h.Behind every
 	// few seconds, possibly on another goroutine.
 	Watch(h feed.Handler) (stop func(), err error)
@@ -38,6 +39,7 @@ type Bus interface {
 // Registry holds the subscriptions of all clients of a node. It is safe for concurrent use.
 type Registry struct {
 	bus         Bus // nil without a bus
+	log         *slog.Logger
 	tracking    tracking
 	notifyFlags sync.Map // notify-keyspace-events by database.Space, if it was set
 
@@ -59,7 +61,9 @@ type Registry struct {
 }
 
 // NewRegistry returns a registry without subscribers. bus is nil if the node has none.
-func NewRegistry(bus Bus) *Registry { return &Registry{bus: bus, lossEnded: make(chan struct{}, 1)} }
+func NewRegistry(bus Bus, log *slog.Logger) *Registry {
+	return &Registry{bus: bus, log: log, lossEnded: make(chan struct{}, 1)}
+}
 
 // Publish sends a message to all subscribers in the cluster, and returns the number on this node.
 func (r *Registry) Publish(channel, text []byte) (n int64, err error) {
@@ -176,10 +180,7 @@ func (r *Registry) listen(notified bool) error {
 // receive starts delivering the messages of the bus, and disconnecting stale subscribers.
 func (r *Registry) receive() (stop func(), err error) {
 	deliver := func(channel, text []byte) { r.deliver(channel, text) }
-	stopBus, err := r.bus.Listen(deliver, func(why string) {
-		r.tellBehind(why)
-		r.markStale(published)
-	})
+	stopBus, err := r.bus.Listen(deliver, r.reportLostMessages)
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,7 @@
 package pubsub
 
 import (
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -10,17 +11,18 @@ import (
 
 	"dht/nodes/database"
 	"dht/nodes/feed"
+	"dht/nodes/published"
 )
 
 // lossyBus carries nothing, and lets the test report losses.
 type lossyBus struct {
 	feed.Handler
-	messagesLost func(why string)
+	messagesLost func(published.Loss)
 }
 
 func (*lossyBus) Publish(_, _ []byte) error { return nil }
 
-func (b *lossyBus) Listen(_ func(_, _ []byte), lost func(string)) (func(), error) {
+func (b *lossyBus) Listen(_ func(_, _ []byte), lost func(published.Loss)) (func(), error) {
 	b.messagesLost = lost
 	return func() {}, nil
 }
@@ -30,11 +32,17 @@ func (b *lossyBus) Watch(h feed.Handler) (func(), error) {
 	return func() {}, nil
 }
 
+// ownLoss returns a loss of a node that was away, for all applications.
+func ownLoss(why string) published.Loss {
+	return published.Loss{Why: why, Away: "it was frozen", Apps: []published.App{published.AnyApp}}
+}
+
 // lossHarness records which subscribers a registry disconnects.
 type lossHarness struct {
 	lossyBus
 	t        *testing.T
 	registry *Registry
+	log      strings.Builder
 
 	mu     sync.Mutex
 	closed []string
@@ -42,7 +50,7 @@ type lossHarness struct {
 
 func newLossHarness(t *testing.T) *lossHarness {
 	w := &lossHarness{t: t}
-	w.registry = NewRegistry(w)
+	w.registry = NewRegistry(w, slog.New(slog.NewTextHandler(&w.log, nil)))
 	return w
 }
 
@@ -125,7 +133,7 @@ func TestRegistry_DisconnectsAfterLostMessages(t *testing.T) {
 		w := newLossHarness(t)
 		channel := w.subscribe("channel", "", "news")
 		pattern := w.subscribe("pattern", app, "*")
-		w.messagesLost("why")
+		w.messagesLost(ownLoss("why"))
 		w.want(0, "channel", "pattern")
 		channel.UnsubscribeAll()
 		pattern.UnsubscribeAll()
@@ -135,7 +143,7 @@ func TestRegistry_DisconnectsAfterLostMessages(t *testing.T) {
 		aware.push = func(text []byte) { told = string(text) }
 		w.subscribe("notifications", app, "__keyspace*")
 		w.subscribe("both", "", "__keyspace*", "news")
-		w.messagesLost("the reason")
+		w.messagesLost(ownLoss("the reason"))
 		w.want(29 * time.Second)
 		w.want(time.Second, "both")
 		if !strings.Contains(told, "the reason") {
@@ -153,9 +161,36 @@ func TestRegistry_TellsOnlyThoseWhoAsk(t *testing.T) {
 			w.subscribe(channel, "", channel).push = func([]byte) { told = append(told, channel) }
 		}
 
-		w.messagesLost("the reason")
+		w.messagesLost(ownLoss("the reason"))
 		if !slices.Equal(told, []string{BehindChannel}) {
 			t.Errorf("the reason went to the subscribers of %q, want only %s", told, BehindChannel)
+		}
+	})
+}
+
+func TestRegistry_SparesBystanders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shop, notes = "redis-app-shop/", "redis-app-notes/"
+		w := newLossHarness(t)
+		w.subscribe("shop", shop, "orders")
+		w.subscribe("notes", notes, "*")
+		w.subscribe("no application", "", "news")
+		told := 0
+		w.subscribe("aware", notes, "saved", BehindChannel).push = func([]byte) { told++ }
+
+		loss := published.Loss{Why: "why", Apps: []published.App{published.AppOf(shop)}}
+		w.messagesLost(loss)
+		w.want(time.Minute)
+		if told != 1 || w.log.Len() > 0 {
+			t.Errorf("another machine's loss caused %d notices and the log %q, want one notice", told, &w.log)
+		}
+
+		loss.Away = "it was frozen"
+		w.messagesLost(loss)
+		w.want(time.Minute, "no application", "shop")
+		log := w.log.String()
+		if strings.Count(log, "\n") != 1 || !strings.Contains(log, "count=2") || strings.Count(log, loss.Away) != 1 {
+			t.Errorf("the log is %q, want one line with the count and the reason", log)
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package pubsub
 
 import (
+	"log/slog"
 	"runtime"
 	"slices"
 	"testing"
@@ -27,7 +28,7 @@ func TestTracking_ForgetsReadersThatHaveLeft(t *testing.T) {
 
 // The reads of a client that has left are dropped only when their keys change. They must not keep its session in memory.
 func TestTracking_ReleasesSessions(t *testing.T) {
-	r := NewRegistry(new(lossyBus))
+	r := NewRegistry(new(lossyBus), slog.New(slog.DiscardHandler))
 	track := func(push func([]byte)) *Subscriber {
 		sub := r.NewSubscriber(3, push, func() {})
 		if err := sub.Track(nil); err != nil {
