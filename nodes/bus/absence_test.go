@@ -3,6 +3,8 @@ package bus
 import (
 	"testing"
 	"time"
+
+	"dht/nodes/published"
 )
 
 func TestAbsence(t *testing.T) {
@@ -37,5 +39,18 @@ func TestAbsence(t *testing.T) {
 		if got := a.explain(time.Unix(tt.noticed, 0)); got != tt.want {
 			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
 		}
+	}
+}
+
+// The NATS library reports only the start of an overflow. The gaps that follow are this node's fault too.
+func TestAbsence_RemembersAnOverflow(t *testing.T) {
+	var c Channels
+	l := &listener{lost: func(published.Loss) {}}
+	c.listeners.Store(l, nil)
+
+	before := time.Now()
+	c.reportLoss("why", awayBehind)
+	if got := l.absence.explain(before); got != awayBehind {
+		t.Errorf("got %q, want %q", got, awayBehind)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/published"
 	"dht/nodes/replica"
+	"dht/nodes/store/storetest"
 )
 
 const shop, notes = "redis-app-shop/", "redis-app-notes/"
@@ -113,7 +114,15 @@ func TestChannels_ExplainALoss(t *testing.T) {
 		}
 		loseOrder("") // two of three nodes are up
 
+		// A gap shows at once, before the periodic check has seen the new connection.
 		sentToHub.Store(1)
+		mac.CountPublished([]byte(shop + "orders"))
+		if err := channelsOf(t, conn, mac).Publish([]byte(shop+"orders"), nil); err != nil {
+			t.Fatal(err)
+		}
+		if loss := <-losses; !strings.Contains(loss.Away, "hub") {
+			t.Errorf("got the loss %+v, want one without a hub", loss)
+		}
 		loseOrder("hub")
 		<-time.After(time.Minute)
 		loseOrder("")
@@ -130,6 +139,37 @@ func TestChannels_ExplainALoss(t *testing.T) {
 		loss := <-losses
 		if !strings.Contains(loss.Away, "fewer than half") {
 			t.Errorf("got the loss %+v, want one in a minority", loss)
+		}
+	})
+}
+
+// A leaf checks itself only every ten seconds, and must not take that for a freeze.
+func TestChannels_IdleLeafIsNotAway(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, _ := inProcess(t)
+		conn, _, mac, _ := pair(t, dial)
+		memory := storetest.NewMemory(time.Now)
+		t.Cleanup(func() { memory.Close() })
+		clock := events.NewClock(time.Now)
+		leaf, err := replica.New(replica.Options{
+			Map:          mac.Map(),
+			Name:         "android",
+			Store:        memory,
+			Clock:        clock,
+			BeatInterval: events.LeafInterval,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := serverOf(needs.Logger(t), dial(), leaf, bus.NewPublisher("three", leaf.Name, clock))
+		t.Cleanup(func() { server.Close() })
+		serveAll(t, server)
+		_, losses := listenTo(t, channelsOf(t, conn, leaf))
+
+		<-time.After(2 * time.Minute)
+		mac.CountPublished([]byte("news"))
+		if loss := <-losses; loss.Away != "" {
+			t.Errorf("the leaf was away because %s", loss.Away)
 		}
 	})
 }

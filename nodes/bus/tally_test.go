@@ -115,4 +115,9 @@ func TestTally_BoundsTheApplications(t *testing.T) {
 	if got := len(all.publisher(events.Version{}).byApp); got != published.MaxApps+1 {
 		t.Errorf("the tally has %d applications, want %d", got, published.MaxApps+1)
 	}
+
+	all.start(nil)
+	if _, lost := all.receive(members.Published{Count: 1000, ByApp: "0=7"}, time.Time{}); !lost {
+		t.Error("a full tally misses the loss of an application that it has")
+	}
 }

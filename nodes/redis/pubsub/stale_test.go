@@ -185,6 +185,9 @@ func TestRegistry_SparesBystanders(t *testing.T) {
 			t.Errorf("another machine's loss caused %d notices and the log %q, want one notice", told, &w.log)
 		}
 
+		w.Behind(feed.Loss{}) // a round that disconnects nobody is not logged
+		w.want(time.Minute)
+
 		loss.Away = "it was frozen"
 		w.messagesLost(loss)
 		w.want(time.Minute, "no application", "shop")
