@@ -191,6 +191,12 @@ func (f *Facts) hasJoinedAnew() bool {
 // MapWasInForce reports whether the record of the machine shows that the node has been a member under its map. The node
 // must then not take that map for one that has yet to be applied, and return to the older map of the peer.
 func MapWasInForce(f Facts) bool {
+	// A map that was applied has a higher epoch than its predecessor. The record may be of a run in which the node had
+	// only its cluster file, and reached no member.
+	if f.Peer.Map.Epoch == f.Map.Epoch() {
+		return false
+	}
+
 	hasSettled := f.LastRun.Epoch >= f.Map.Epoch()
 	return hasSettled || (f.Store.IsMissing() && !hasLeft(f.Peer.Cluster.Changes, f.Name, f.LastRun.Epoch))
 }

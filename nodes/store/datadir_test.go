@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -155,4 +156,54 @@ func TestIdle_RemovesPadding(t *testing.T) {
 			t.Fatal(err)
 		}
 	})
+}
+
+// A cluster file with the epoch of the store's map is accepted only as a step in adding or removing a node.
+func TestOpen_FileThatAwaitsApply(t *testing.T) {
+	linux := events.Member{Name: "linux", Rule: "otherwise"}
+	mac := events.Member{Name: "mac", Rule: "otherwise"}
+	nas := events.Member{Name: "nas", Rule: "otherwise"}
+	edited := events.Member{Name: "mac", Rule: "nothing"}
+	current := events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: []events.Member{linux, mac}}
+
+	for _, test := range []struct {
+		name     string
+		node     string
+		copies   events.Copies
+		hashTags bool
+		nodes    []events.Member
+		accepted bool
+	}{
+		{"a node is added", "linux", 1, false, []events.Member{nas, linux, mac}, true},
+		{"a node is replaced", "linux", 1, false, []events.Member{linux, nas}, true},
+		{"a rule differs", "linux", 1, false, []events.Member{linux, edited, nas}, false},
+		{"the order differs", "linux", 1, false, []events.Member{mac, linux}, false},
+		{"the copies differ", "linux", 2, false, []events.Member{linux, mac, nas}, false},
+		{"the hash tags differ", "linux", 1, true, []events.Member{linux, mac, nas}, false},
+		{"the node is the new one", "nas", 2, false, []events.Member{linux, edited, nas}, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			dir := t.TempDir()
+			o := store.Owner{Cluster: "home", Node: test.node, Map: events.MapID{Epoch: 1, Hash: 1}}
+			open(t, dir, store.Options{Owner: o, Map: current}).Close()
+
+			o.Map.Hash++
+			file := events.Cluster{Name: "home", Epoch: 1, Copies: test.copies, HashTags: test.hashTags, Nodes: test.nodes}
+			j, err := store.Open(dir, store.Options{Owner: o, Map: file})
+			if !test.accepted {
+				if !errors.Is(err, events.ErrWrongFolder) {
+					t.Fatalf("got %v, want ErrWrongFolder", err)
+				}
+				return
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer j.Close()
+
+			if got := j.Maps(); !reflect.DeepEqual(got, []events.Cluster{current}) {
+				t.Errorf("Maps() = %v, want only the map from before", got)
+			}
+		})
+	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"dht/events"
+	"dht/events/util/shellword"
 	"dht/nodes/placement"
 )
 
@@ -39,9 +40,13 @@ func (n *Node) loadMaps(file *placement.Map, recorded []*placement.Map) (m *plac
 	}
 
 	m = known[0]
-	if m.Epoch() > file.Epoch() {
+	switch isMember := m.Index(n.self.Name) >= 0; {
+	case m.Epoch() > file.Epoch():
 		n.log.Info("the cluster has a newer map than the file",
 			"file", n.config.File, "epoch", file.Epoch(), "current", m.Epoch())
+	case m.ID() != file.ID() && isMember && len(n.o.Maps) == 0:
+		n.log.Warn("the cluster file lists other nodes than the cluster map, which stays in use",
+			"to change the map", "dht apply "+shellword.Path(n.config.File))
 	}
 	return m, known[1:], nil
 }
@@ -51,10 +56,13 @@ func (n *Node) lacksMap(file, recorded *placement.Map) bool {
 	if !n.store.IsNew() {
 		return false
 	}
+
+	// The file of a node that waits to be added has the cluster's epoch, but has not been applied.
+	waits := recorded.Epoch() == file.Epoch() && recorded.Index(n.self.Name) < 0
 	if stored := n.store.Maps(); len(stored) > 0 {
-		return recorded.Epoch() > stored[0].Epoch
+		return recorded.Epoch() > stored[0].Epoch || (waits && stored[0].Epoch == file.Epoch())
 	}
-	return recorded.Epoch() > file.Epoch() || recorded.ID() == file.ID()
+	return recorded.Epoch() > file.Epoch() || recorded.ID() == file.ID() || waits
 }
 
 func clustersOf(maps []*placement.Map) (all []events.Cluster) {
