@@ -39,7 +39,8 @@ const (
 //   - The user has named no directory, and the last one has data. So has the default directory, or the one that the
 //     node used before the last.
 //   - The user has named no directory, and the last one has no data, as when its disk is not mounted. The default
-//     directory has data from before the node moved away from it, and other nodes may have no newer copies.
+//     directory, which the node used before, has data. That may be an outdated copy, or the data may have been moved
+//     back. Other nodes may have no copies by which to tell.
 //   - The user has named a directory without data, and the last one may hold the only copy of some keys.
 //
 // The user names a directory with --data, or with data in the cluster file. Either sets n.Data.
@@ -79,7 +80,7 @@ func (m *Move) Problem() string {
 	case otherIsEmpty:
 		return fmt.Sprintf("%s has no data, but %s last ran with its data in %s", m.other, m.node, m.last)
 	case lastIsEmpty:
-		return fmt.Sprintf("%s has no data, although %s last ran there, and its default directory %s has older data",
+		return fmt.Sprintf("%s has no data, although %s last ran there; its default directory %s has data",
 			m.last, m.node, m.other)
 	}
 	return fmt.Sprintf("%s has data both in %s, where it last ran, and in its %s directory %s",
@@ -96,8 +97,11 @@ func (m *Move) Advice(start string) string {
 		return fmt.Sprintf("to keep the keys, set data or --data to the directory that has them; "+
 			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(unusedName(m.last)))
 	}
-	return fmt.Sprintf("to choose for good, rename the outdated one; to use the first, run: %s --data %s; "+
-		"to use the second, run: %[1]s --data %[3]s", start, last, shellword.Path(m.other))
+
+	// Renaming alone is no choice: without the directory of its last run, the node takes its data for missing.
+	return fmt.Sprintf("start with one, and then rename the other to choose for good; "+
+		"to use the first, run: %s --data %s; to use the second, run: %[1]s --data %[3]s",
+		start, last, shellword.Path(m.other))
 }
 
 // Refusal returns the problem and the advice as an [events.ErrWrongFolder].
