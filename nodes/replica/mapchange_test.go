@@ -2,6 +2,7 @@ package replica_test
 
 import (
 	"encoding/json"
+	"errors"
 	"slices"
 	"sync"
 	"testing"
@@ -222,5 +223,29 @@ func TestNode_UsesClusterMapUntilItIsAMember(t *testing.T) {
 	}
 	if mac.AdoptMapAsNonMember(linux.Info()) || mac.Map().ID() != asMember.ID() {
 		t.Errorf("the node was a member, but went back to map %s", mac.Map().ID())
+	}
+}
+
+// A member that restarts may meet a new node that still has the map of its cluster file, with the same epoch.
+func TestNode_StaysBesideNodeThatAwaitsApply(t *testing.T) {
+	without := cluster(1, 1)
+	without.Nodes = slices.DeleteFunc(without.Nodes, func(n events.Member) bool { return n.Name == "mac" })
+	mac, linux := newFixture(t, "mac", cluster(1, 1)), newFixture(t, "linux", without)
+	receiveInfo := func(to, from *fixture) error {
+		info := from.Info()
+		info.UptimeMS = 3_600_000 // in a conflict, the node with the shorter uptime stops
+		return to.HandlePeerInfo(info, events.PathTCP)
+	}
+
+	if err := receiveInfo(linux, mac); err != nil {
+		t.Errorf("beside an empty node: got %v, want nil", err)
+	}
+	if err := receiveInfo(mac, linux); !errors.Is(err, events.ErrStaleMap) {
+		t.Errorf("beside an empty member with another map: got %v, want ErrStaleMap", err)
+	}
+
+	mac.want(mac.put("m1", "x", events.Version{}), events.StatusStored, "")
+	if err := receiveInfo(linux, mac); !errors.Is(err, events.ErrStaleMap) {
+		t.Errorf("beside a node with keys: got %v, want ErrStaleMap", err)
 	}
 }
