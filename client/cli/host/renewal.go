@@ -27,7 +27,8 @@ func (n *Node) openCertificates(dir string) (err error) {
 	}
 	n.certs, err = certs.OpenWith(o)
 	if err != nil {
-		return fmt.Errorf("%w; copy this node's files to %s again, or run dht doctor %s for other ways", err, dir, n.self.Name)
+		return fmt.Errorf("%w; copy this node's files to %s again, or run dht doctor %s for other ways",
+			err, dir, n.self.Name)
 	}
 	n.certificate = ownCertificate{files: n.certs, node: n.self.Name, now: n.o.Now, log: n.log}
 
