@@ -9,6 +9,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/origin"
 	"dht/nodes/placement"
 	"dht/nodes/replica"
 )
@@ -247,5 +248,18 @@ func TestNode_StaysBesideNodeThatAwaitsApply(t *testing.T) {
 	mac.want(mac.put("m1", "x", events.Version{}), events.StatusStored, "")
 	if err := receiveInfo(linux, mac); !errors.Is(err, events.ErrStaleMap) {
 		t.Errorf("beside a node with keys: got %v, want ErrStaleMap", err)
+	}
+}
+
+// A new node that has run out of reach of the cluster has recorded the map of its file, which was never in force.
+func TestNode_AwaitsApplyAfterRunningAlone(t *testing.T) {
+	linux := newStoppedFixture(t)
+	linux.lastRun = origin.LastRun{IsRecorded: true, Epoch: 1}
+	linux.restart("linux", cluster(1, 2))
+
+	without := cluster(1, 2)
+	without.Nodes = without.Nodes[1:]
+	if !linux.AdoptMapAsNonMember(infoUnder(t, without)) {
+		t.Error("the node keeps the map of its file, want the cluster's")
 	}
 }

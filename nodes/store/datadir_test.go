@@ -207,3 +207,18 @@ func TestOpen_FileThatAwaitsApply(t *testing.T) {
 		})
 	}
 }
+
+// Without the content of both maps, nothing shows that they differ only in their nodes.
+func TestOpen_SameEpochWithoutContent(t *testing.T) {
+	known := events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "mac", Rule: "otherwise"}}}
+	for _, test := range []struct{ stored, file events.Cluster }{{stored: known}, {file: known}} {
+		dir := t.TempDir()
+		o := store.Owner{Cluster: "home", Node: "nas", Map: events.MapID{Epoch: 1, Hash: 1}}
+		open(t, dir, store.Options{Owner: o, Map: test.stored}).Close()
+
+		o.Map.Hash++
+		if _, err := store.Open(dir, store.Options{Owner: o, Map: test.file}); !errors.Is(err, events.ErrWrongFolder) {
+			t.Errorf("%+v: got %v, want ErrWrongFolder", test, err)
+		}
+	}
+}
