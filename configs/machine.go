@@ -51,6 +51,9 @@ type Machine struct {
 	// SettledMap is the last cluster map under which the node knew that no keys were left to move. A node that starts
 	// under that map without its data need not ask the nodes that are off whether they still hold keys.
 	SettledMap events.MapID `json:"settled_map,omitzero"`
+	// NeverHeldKeys is set from the node's first start until it stores a record. An empty data directory is then no sign
+	// of a loss.
+	NeverHeldKeys bool `json:"never_held_keys,omitempty"`
 }
 
 // RecordFile returns the path of a node's [Machine] record, or "" where there is no [Config.StateFile].

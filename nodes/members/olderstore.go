@@ -77,10 +77,10 @@ func (t *Table) acceptStoreAtQuorum() {
 		return
 	}
 
-	// Count only nodes that could take part in a write: a node that is refilling or stores nothing cannot.
+	// Count only nodes that could take part in a write: a node that does not serve or stores nothing cannot.
 	serving := 1 // this node
 	for name, m := range t.members {
-		if len(m.answered) > 0 && !m.filling && !t.next.Map.StoresNothing(name) {
+		if len(m.answered) > 0 && m.serves && !t.next.Map.StoresNothing(name) {
 			serving++
 		}
 	}

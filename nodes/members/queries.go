@@ -134,6 +134,21 @@ func (t *Table) OwnersHaveAnswered() bool {
 	return len(owners) > 0 && !slices.ContainsFunc(owners, t.hasNotAnswered)
 }
 
+// HaveAnswered reports whether each of the named nodes has answered a query of this process.
+func (t *Table) HaveAnswered(names []string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return !slices.ContainsFunc(names, t.hasNotAnswered)
+}
+
+// ServesRecords reports whether a node has last reported that it serves, from a store that has held records.
+func (t *Table) ServesRecords(name string) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	m := t.members[name]
+	return m != nil && m.serves && m.hasRecords
+}
+
 // hasNotAnswered reports whether the named node has yet to answer a query of this process. The caller holds mu.
 func (t *Table) hasNotAnswered(name string) bool {
 	return t.members[name] == nil || len(t.members[name].answered) == 0

@@ -188,6 +188,12 @@ func (f *Facts) hasJoinedAnew() bool {
 	return f.held().IsZero() && hasLeft(f.Peer.Cluster.Changes, f.Name, f.LastRun.Epoch)
 }
 
+// NeedsSource reports whether a new store may serve only after it has met a node that has records. If all nodes are
+// empty, their disks may only be unmounted.
+func NeedsSource(f Facts) bool {
+	return f.LastRun.HeldKeys && f.owns(f.Map) && !f.Store.isConfirmed()
+}
+
 // MapWasInForce reports whether the record of the machine shows that the node has been a member under its map. The node
 // must then not take that map for one that has yet to be applied, and return to the older map of the peer.
 func MapWasInForce(f Facts) bool {

@@ -12,7 +12,8 @@ import (
 )
 
 // Refill copies the node's records from the others, if its data directory is new. It needs all partners, which are the
-// nodes that may have records or votes for its keys. A partner that is down may hold records that the others lack.
+// nodes that may have records or votes for its keys. A partner that is down may hold records that the others lack. A
+// node that has held keys also needs a partner that has records; see source.go.
 //
 // If any partner has ever promised a ballot, this node may have lost a disk. It may then have forgotten votes that a
 // proposer is still counting. In that case the refill has two phases:
@@ -48,7 +49,7 @@ func (r *Repair) Refill(ctx context.Context) error {
 	// Phase 1.
 	pause := minRefillPause
 	err := r.retryRefill(ctx, &pause, func() error {
-		if err := copyRecords(); err != nil || promised.IsZero() {
+		if err := r.copyFromSource(copyRecords); err != nil || promised.IsZero() {
 			return err
 		}
 		return r.raiseFloors(ctx, promised)

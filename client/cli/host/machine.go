@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,6 +13,7 @@ import (
 	"dht/configs/remembered"
 	"dht/events"
 	"dht/events/util/shellword"
+	"dht/events/util/sleep"
 	"dht/nodes/origin"
 	"dht/nodes/placement"
 	"dht/nodes/redis/local"
@@ -72,7 +74,12 @@ func nodeCommand(c *configs.Config, name string) string {
 // lastRun returns what the record of a machine shows of the node's previous process. dht init writes a record too,
 // which has neither a data directory nor a map. A node with a journal in a stream records only the map.
 func lastRun(m configs.Machine) origin.LastRun {
-	return origin.LastRun{IsRecorded: m.Data != "" || m.SettledMap.Epoch > 0, Epoch: m.SettledMap.Epoch}
+	isRecorded := m.Data != "" || m.SettledMap.Epoch > 0
+	return origin.LastRun{
+		IsRecorded: isRecorded,
+		HeldKeys:   isRecorded && !m.NeverHeldKeys,
+		Epoch:      m.SettledMap.Epoch,
+	}
 }
 
 // recordRun notes in the configuration directory how the node runs.
@@ -144,12 +151,21 @@ func (n *Node) recordMaps() {
 	})
 }
 
-// changeRecord updates the record of the machine, unless the configuration directory is read-only.
+// recordFirstKey waits until the node has stored a record or stops, and then updates the record of the machine.
+func (n *Node) recordFirstKey(ctx context.Context) {
+	for n.store.Newest().IsZero() && sleep.For(ctx, n.node.UntilHeartbeat()) == nil {
+	}
+	n.changeRecord(func(*configs.Machine) {})
+}
+
+// changeRecord updates the record of the machine, unless the configuration directory is read-only. Each update also
+// notes whether the node has ever held a key.
 func (n *Node) changeRecord(change func(*configs.Machine)) {
 	n.recordMu.Lock()
 	defer n.recordMu.Unlock()
 
 	m := n.config.Machine(n.self.Name)
+	m.NeverHeldKeys = !lastRun(m).HeldKeys && n.store.Newest().IsZero()
 	change(&m)
 	if err := n.config.SaveMachine(n.self.Name, m); err != nil {
 		n.log.Debug("cannot update the record of the machine beside the cluster file", "err", err)

@@ -85,8 +85,11 @@ const confirmLossHelp = `Let a node serve again after its data was permanently l
 
 With one copy of each key, a node that starts with an empty data directory
 serves nothing if it has run before, because its disk may only be unmounted.
+With several copies, it does so if the other nodes are empty too.
+
 This command confirms that the data is lost. The node then reports its former
-keys as not found, and accepts writes. Copies on other nodes are not given up.`
+keys as not found, and accepts writes. Copies on other nodes are not given up.
+With several copies, run it for each node that dht status names.`
 
 const confirmLossExample = `  dht confirm-loss mac
   dht load monday.jsonl`

@@ -1,0 +1,139 @@
+package repair_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/origin"
+	"dht/nodes/repair"
+)
+
+var heldKeys = origin.LastRun{IsRecorded: true, HeldKeys: true, Epoch: 1}
+
+// tryRefill lets a node hear the others, and attempts its refill a few times. It reports whether the node serves.
+// o.Ask, if set, is called before each request.
+func (j *journals) tryRefill(name string, o repair.Options) bool {
+	j.tb.Helper()
+	j.hearAll(name)
+
+	errGaveUp := errors.New("gave up")
+	attempts := 0
+	before := o.Ask
+	o.Node = j.nodes[name]
+	o.Failed = func(error) { attempts++ }
+	o.Ask = func(ctx context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
+		if before != nil {
+			_, _ = before(ctx, to, op, reqs)
+		}
+		return j.request(name, to, op, reqs)
+	}
+	o.Wait = func(context.Context, time.Duration) error {
+		if attempts == 3 {
+			return errGaveUp
+		}
+		return nil
+	}
+
+	if err := repair.New(o).Refill(j.tb.Context()); err != nil && err != errGaveUp {
+		j.tb.Fatal(err)
+	}
+	return j.nodes[name].Ready() == nil
+}
+
+func (j *journals) hearAll(name string) {
+	for other, n := range j.nodes {
+		if other != name {
+			j.nodes[name].Members().RecordInfo(n.Info(), events.PathNATS, time.Now())
+		}
+	}
+}
+
+// afterPowerCut returns a cluster with one key, of which the named nodes have started empty.
+func afterPowerCut(t *testing.T, lastRun origin.LastRun, empty ...string) *journals {
+	j := openJournals(t, nodetest.Three(1, 3))
+	j.fill(1)
+	j.lastRun = lastRun
+	for _, name := range empty {
+		j.lose(name)
+	}
+	return j
+}
+
+func TestRefill_NeedsSource(t *testing.T) {
+	t.Parallel()
+	all := []string{"linux", "mac", "android"}
+	noRecords := func(func(events.Record) error) error { return nil }
+
+	for _, test := range []struct {
+		name    string
+		lastRun origin.LastRun
+		empty   []string
+		options repair.Options
+		serves  bool
+	}{
+		{name: "all are empty", lastRun: heldKeys, empty: all},
+		{name: "one has its records", lastRun: heldKeys, empty: all[:2], serves: true},
+		{name: "it never held a key", lastRun: origin.LastRun{IsRecorded: true}, empty: all, serves: true},
+		{name: "it set data aside", lastRun: heldKeys, empty: all, options: repair.Options{Older: noRecords}, serves: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			j := afterPowerCut(t, test.lastRun, test.empty...)
+			if got := j.tryRefill("linux", test.options); got != test.serves {
+				t.Errorf("serves = %t, want %t", got, test.serves)
+			}
+			isMissing := j.nodes["linux"].Info().UnreadySubcode == events.SubcodeDataMissing
+			if isMissing == test.serves {
+				t.Errorf("reports missing data = %t", isMissing)
+			}
+		})
+	}
+}
+
+// The node that is confirmed first refills from nodes that wait, and is no source for them.
+func TestRefill_ConfirmationCountsForOneNode(t *testing.T) {
+	t.Parallel()
+	j := afterPowerCut(t, heldKeys, "linux", "mac", "android")
+	j.tryRefill("android", repair.Options{})
+	j.tryRefill("linux", repair.Options{})
+	if err := j.nodes["linux"].ConfirmLoss(); err != nil {
+		t.Fatal(err)
+	}
+	if !j.tryRefill("linux", repair.Options{}) {
+		t.Fatal("linux does not serve after its confirmation")
+	}
+
+	j.vote("linux", events.OpPrepare, events.Request{Key: []byte("k"), Version: events.NewClock(time.Now).Next()})
+	if j.tryRefill("mac", repair.Options{}) {
+		t.Error("mac serves without its own confirmation")
+	}
+}
+
+// A node that has not finished its refill may have only some of the records.
+func TestRefill_PartialCopyIsNoSource(t *testing.T) {
+	t.Parallel()
+	j := afterPowerCut(t, heldKeys, "linux", "mac", "android")
+	j.vote("mac", events.OpAccept,
+		events.Request{Key: []byte("k"), Value: []byte("v"), Version: events.NewClock(time.Now).Next(), Repair: true})
+	if j.tryRefill("linux", repair.Options{}) {
+		t.Error("linux serves")
+	}
+}
+
+func TestRefill_SourceLosesItsDisk(t *testing.T) {
+	t.Parallel()
+	j := afterPowerCut(t, heldKeys, "linux", "mac")
+	loseSource := func(context.Context, string, events.Op, []events.Request) ([]events.Answer, error) {
+		if !j.nodes["android"].Refilling() {
+			j.lose("android")
+			j.hearAll("linux")
+		}
+		return nil, nil
+	}
+	if j.tryRefill("linux", repair.Options{Ask: loseSource}) {
+		t.Error("linux serves")
+	}
+}
