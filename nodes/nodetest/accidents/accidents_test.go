@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // defaultSeeds is the number of seeds that run besides the known ones, unless DHT_SEEDS or -short is given.
 const defaultSeeds = 12
 
-// knownSeeds each reveal a fault of release 0.8.0. After a change to [draw], they must be chosen anew.
+// knownSeeds each reveal a fault of release 0.8.0 or 0.9.0. After a change to [draw], they must be chosen anew.
 var knownSeeds = []struct {
 	seed   uint64
 	isSlow bool // too slow for -short
@@ -24,11 +26,14 @@ var knownSeeds = []struct {
 	{seed: 1187709}, // after one start without its disk, a node stays in the default directory
 	// A node confirms a loss under a map with one copy, and its counters replace those of the other node.
 	{seed: 876395, isSlow: true},
+	{seed: 5818, isSlow: true}, // both owners start without their disks, and serve empty
+	{seed: 1, isSlow: true},    // a dump takes the answers of two refilling nodes for complete
 }
 
-// TestAccidents lets the events of each seed happen to a cluster, and reads all keys after each. It demands:
+// TestAccidents lets the events of each seed happen to a cluster, and reads and dumps all keys after each. It demands:
 //
-//   - An acknowledged key is never reported absent or older without an [excuse].
+//   - An acknowledged key is never reported absent or older without an [excuse], nor does a deleted one return.
+//     That also holds for a dump that succeeds.
 //   - A surviving copy is never replaced by a value that was computed from its absence.
 //   - Once all machines are on, following the advice of dht ends with every node serving every key.
 //
@@ -91,6 +96,7 @@ func run(t *testing.T, seed uint64) {
 		t.Logf("%2d  %4.1f s  %v", h.step, time.Since(began).Seconds(), e)
 		h.happen(e)
 		_ = h.readAll() // nodes may refuse until all are on
+		_ = h.dumpAll()
 		if h.mapIsLost {
 			break
 		}
@@ -102,6 +108,7 @@ func run(t *testing.T, seed uint64) {
 	if got, want := h.oracle.strictReads-before, len(keyNames)*len(h.members()); got < want {
 		t.Errorf("only %d of the last reads had to have the current value, want %d", got, want)
 	}
+	needs.Eventually(t, h.dumpAll)
 	t.Logf("%d reads had to have the current value; excused: %v", h.oracle.strictReads, h.oracle.excused)
 }
 

@@ -27,6 +27,7 @@ const (
 	put          kind = "put"
 	increment    kind = "increment"
 	putIfAbsent  kind = "put if absent"
+	deleteKeys   kind = "delete the keys"
 	stop         kind = "stop"
 	crash        kind = "crash"
 	start        kind = "start"
@@ -88,6 +89,10 @@ type plan struct {
 	machines [machines]plannedMachine
 	copies   int
 	isCalm   bool // nothing has gone wrong since all nodes last served
+
+	// hasPowerCuts selects a household with several copies, in which all machines may boot without their data at once,
+	// and keys are also deleted.
+	hasPowerCuts bool
 }
 
 type plannedMachine struct {
@@ -107,13 +112,20 @@ type choice struct {
 //
 // A change to this function or to the weights changes the events of every seed; see [knownSeeds].
 func draw(seed uint64) []event {
-	p := &plan{random: rand.New(rand.NewPCG(seed, 0)), copies: 1, isCalm: true}
+	p := &plan{random: rand.New(rand.NewPCG(seed, 0)), copies: 1, isCalm: true, hasPowerCuts: seed%3 == 1}
 	p.addMachine(create, first)
 	for range p.random.IntN(5) {
 		p.choose(p.growth())
 	}
 
-	const steps = 16
+	steps := 16
+	if p.hasPowerCuts {
+		for p.copies == 1 {
+			p.choose(p.growth())
+		}
+		steps = 8 // a power cut is many events
+	}
+
 	for range steps {
 		p.choose(p.accidents())
 	}
@@ -173,6 +185,7 @@ func (p *plan) accidents() []choice {
 		{1, func() { p.choose(p.growth()) }},
 		{when(!p.isCalm, 1), p.recoverAll},
 		{when(p.isCalm, 12) + 1, p.stopAll},
+		{when(p.isCalm && p.hasPowerCuts, 30), p.powerCut},
 	}
 	justStarted := p.events[len(p.events)-1].kind == start
 
@@ -259,6 +272,9 @@ func (p *plan) backUp(i int) {
 
 func (p *plan) write(i int) {
 	kinds := []kind{put, increment, increment, putIfAbsent}
+	if p.hasPowerCuts {
+		kinds = append(kinds, deleteKeys, deleteKeys)
+	}
 	p.add(event{kind: kinds[p.random.IntN(len(kinds))], machine: i})
 }
 
@@ -279,6 +295,23 @@ func (p *plan) stopAll() {
 			p.stop(i)
 		}
 	}
+}
+
+// powerCut stops all machines. Those that store keys then boot one by one, most of them without their data.
+func (p *plan) powerCut() {
+	p.stopAll()
+	for _, i := range p.random.Perm(p.storing()) {
+		switch m := &p.machines[i]; {
+		case p.oneIn(5):
+		case m.hasDisk:
+			p.add(event{kind: removeDisk, machine: i, noMountPoint: p.oneIn(2)})
+			m.diskAway = true
+		default:
+			p.add(event{kind: deleteData, machine: i})
+		}
+		p.start(i)
+	}
+	p.write(first)
 }
 
 func (p *plan) start(i int) {

@@ -55,7 +55,7 @@ func (h *household) happen(e event) {
 		h.join(e)
 	case setCopies:
 		h.setCopies(e)
-	case put, increment, putIfAbsent:
+	case put, increment, putIfAbsent, deleteKeys:
 		h.write(m, e.kind)
 	case stop:
 		m.stopNode(syscall.SIGTERM)
@@ -193,15 +193,14 @@ func (h *household) start(m *machine, namesData bool) {
 	})
 	m.hasRecord = m.hasRecord || m.isRunning()
 
-	isIntact := !m.diskAway && !m.dataIsGone
-	if isIntact && info.UnreadySubcode == events.SubcodeDataMissing {
+	if !m.lacksData() && info.UnreadySubcode == events.SubcodeDataMissing {
 		h.t.Fatalf("%s reports that its data is missing, although %s is intact", m.name, m.dataDir())
 	}
 }
 
 // rememberedOf returns the newest version that a reachable node remembers of m.
 func (h *household) rememberedOf(m *machine) (newest events.Version) {
-	if !m.dataIsGone && !m.diskAway {
+	if !m.lacksData() {
 		return newest // the oracle has no use for it
 	}
 	for _, other := range h.reachable() {
@@ -270,7 +269,7 @@ func (h *household) followAdvice(m *machine) {
 		return
 	}
 
-	h.oracle.noteConfirmation(m)
+	h.oracle.noteConfirmation(m, h.members())
 	err := h.visit(m, func(ctx context.Context, c *client.Client) error { return c.ConfirmLoss(ctx, m.name) })
 
 	// If the command fails, the advice stays, and is followed again.

@@ -13,8 +13,10 @@ import (
 	"strconv"
 	"syscall"
 	"testing"
+	"time"
 
 	"dht/events"
+	"dht/events/util/times"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/store"
 )
@@ -93,6 +95,8 @@ func (m *machine) node() *process { return m.runs[len(m.runs)-1] }
 func (m *machine) isRunning() bool { return len(m.runs) > 0 && !m.node().hasExited() }
 
 func (m *machine) isReachable() bool { return m.isRunning() && !m.isPaused }
+
+func (m *machine) lacksData() bool { return m.dataIsGone || m.diskAway }
 
 // startNode starts the node. The owner of a disk always passes --data if the machine has no record of it.
 func (m *machine) startNode(namesData bool) {
@@ -177,8 +181,8 @@ func exists(path string) bool {
 
 // contents is what a data directory holds.
 type contents struct {
-	isStore bool // a node has used the directory
-	values  map[string]int64
+	isStore bool             // a node has used the directory
+	values  map[string]int64 // a deleted key has the value absent
 	newest  events.Version
 	mapID   events.MapID
 }
@@ -201,15 +205,34 @@ func (m *machine) read(dir string) (c contents) {
 
 		c.isStore = true
 		c.mapID = owner.Map
-		return store.Dump(scratch, store.Options{}, func(r events.Record) error {
-			if value, err := strconv.ParseInt(string(r.Value), 10, 64); err == nil {
-				c.values[string(r.Key)] = value
-			}
-			if r.Version.Compare(c.newest) > 0 {
-				c.newest = r.Version
-			}
-			return nil
-		})
+		return c.readRecords(scratch, owner)
 	})
 	return c
+}
+
+// readRecords adds the values and tombstones in dir, which no node is using.
+func (c *contents) readRecords(dir string, owner store.Owner) error {
+	journal, err := store.Open(dir, store.Options{Owner: owner})
+	if err != nil {
+		return err
+	}
+	defer journal.Close()
+
+	for _, key := range keyNames {
+		r, err := journal.Get([]byte(key))
+		if err != nil {
+			return err
+		}
+		if !r.Known() {
+			continue
+		}
+
+		c.newest = times.Later(c.newest, r.Version)
+		if !r.Live(time.Now()) {
+			c.values[key] = absent
+		} else if c.values[key], err = strconv.ParseInt(string(r.Value), 10, 64); err != nil {
+			return err
+		}
+	}
+	return nil
 }

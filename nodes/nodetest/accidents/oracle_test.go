@@ -14,8 +14,8 @@ import (
 // keyNames are enough keys for each of three machines to own some at one copy.
 var keyNames = []string{"door", "heating", "lamp", "visits", "alarm", "garage", "oven", "window"}
 
-// A value shows how it came about. A put writes a multiple of putUnit, and no key is deleted. So a value below putUnit
-// was computed from the key's absence, by an increment or by a put-if-absent.
+// A value shows how it came about. A put writes a multiple of putUnit. So a value below putUnit was computed from the
+// key's absence, by an increment or by a put-if-absent.
 const (
 	absent       int64 = 0
 	createdValue int64 = 500
@@ -27,7 +27,7 @@ type excuse string
 
 // These losses are the owner's decision.
 const (
-	// confirmed: the only copy was destroyed, and the owner has run dht confirm-loss.
+	// confirmed: every copy was destroyed, and the owner has run dht confirm-loss.
 	confirmed excuse = "the loss was confirmed"
 	// setBack: no owner has the current value any more, and one has a directory from an earlier moment.
 	setBack excuse = "every copy was set back"
@@ -35,8 +35,9 @@ const (
 
 // These are the exceptions, in which dht cannot know that data is lost.
 const (
-	// allCopiesDestroyed: at several copies, no owner has the current value any more. Nodes that start empty refill
-	// from each other, and need no confirmation. A node that starts without its disk is such a node.
+	// allCopiesDestroyed: at several copies, no owner has the current value any more, but some machine has other
+	// records. Nodes that start empty refill from it, and need no confirmation. A node that starts without its disk is
+	// such a node.
 	allCopiesDestroyed excuse = "every one of several copies was destroyed"
 	// noRecord: a node starts empty, and its configuration directory is from before its first run. That looks
 	// like the first start of a new cluster, which has no other node to consult.
@@ -76,6 +77,8 @@ type key struct {
 	mayBeOlder, mayBeAbsent excuse
 	// wasAbsent reports that some earlier value may rightly have been computed from absence.
 	wasAbsent bool
+	// wasDeleted reports that absence is among the earlier values.
+	wasDeleted bool
 	// isLostWithMap reports that no data directory has the current value or the current map. A reply under an older map
 	// is then excused by [mapSetBack], even before all nodes are on and agree on that map.
 	isLostWithMap bool
@@ -141,8 +144,7 @@ func (o *oracle) excuseLostKeys(m *machine, members []*machine, left contents) {
 
 		_, hasOlder := left.values[name]
 		switch {
-		case o.copies() > 1 && !left.isStore:
-			k.mayBeAbsent = allCopiesDestroyed
+		case o.copies() > 1 && len(left.values) == 0: // see excuseRefills
 		case o.copies() > 1, left.isStore && !hasOlder: // a directory may be from before the key moved to it
 			k.mayBeAbsent = setBack
 		case left.isStore:
@@ -151,11 +153,35 @@ func (o *oracle) excuseLostKeys(m *machine, members []*machine, left contents) {
 	}
 }
 
+// excuseRefills applies [allCopiesDestroyed]. A machine without a record of its last run counts like one with records,
+// because it serves whatever it has.
+func (o *oracle) excuseRefills(members []*machine) {
+	isSource := func(m *machine) bool {
+		return m.index != leaf && (len(m.read(m.dataDir()).values) > 0 || !m.hasRecord)
+	}
+	if o.copies() > 1 && slices.ContainsFunc(members, isSource) {
+		o.permitAbsenceOfLostKeys(members, allCopiesDestroyed)
+	}
+}
+
+// permitAbsenceOfLostKeys gives up the keys whose current value no owner has.
+func (o *oracle) permitAbsenceOfLostKeys(members []*machine, why excuse) {
+	holders := o.holders(members)
+	for name, k := range o.keys {
+		if holders[name] == 0 {
+			k.mayBeAbsent = why
+		}
+	}
+}
+
 // noteStart is called before the node of m starts. remembered is the newest version that a reachable node remembers of
 // it.
 func (o *oracle) noteStart(m *machine, members []*machine, remembered events.Version) {
 	o.refillsWithoutDisk[m.index] = m.diskAway && o.copies() > 1
-	if !m.dataIsGone && !m.diskAway {
+	if slices.ContainsFunc(members, (*machine).lacksData) {
+		o.excuseRefills(members)
+	}
+	if !m.lacksData() {
 		return
 	}
 
@@ -180,9 +206,12 @@ func (o *oracle) noteStart(m *machine, members []*machine, remembered events.Ver
 }
 
 // noteConfirmation is called before the owner confirms that the data of m is lost.
-func (o *oracle) noteConfirmation(m *machine) {
+func (o *oracle) noteConfirmation(m *machine, members []*machine) {
 	o.servesAnyStore[m.index] = true
 	o.permitAbsence(m, confirmed)
+	if o.copies() > 1 {
+		o.permitAbsenceOfLostKeys(members, confirmed)
+	}
 }
 
 // permitAbsence gives up the keys of which m has the only copy. It never gives up the copies of others.
@@ -198,12 +227,7 @@ func (o *oracle) permitAbsence(m *machine, why excuse) {
 func (o *oracle) noteMap(m *placement.Map, members []*machine) (isOlder bool) {
 	isOlder = o.current != nil && m.Epoch() < o.current.Epoch()
 	if isOlder {
-		holders := o.holders(members)
-		for name, k := range o.keys {
-			if holders[name] == 0 {
-				k.mayBeAbsent = mapSetBack
-			}
-		}
+		o.permitAbsenceOfLostKeys(members, mapSetBack)
 	}
 	o.current = m
 	return isOlder
@@ -224,7 +248,7 @@ func (k *key) permits(value int64) (excuse, bool) {
 		return "", true
 	case k.mayBeAbsent != "":
 		return k.mayBeAbsent, true
-	case value >= putUnit, value != absent && k.wasAbsent:
+	case value >= putUnit, value != absent && k.wasAbsent, k.wasDeleted:
 		return k.mayBeOlder, k.mayBeOlder != ""
 	}
 	return "", false
@@ -262,12 +286,13 @@ func (o *oracle) judgeRead(r reply) error {
 func (o *oracle) judgeWrite(how kind, r reply) error {
 	k := o.keys[r.key]
 	k.wasAbsent = k.wasAbsent || k.mayBeAbsent != ""
+	k.wasDeleted = k.wasDeleted || how == deleteKeys
 	if r.err != nil {
 		k.noteFailedWrite(how, r)
 		return nil
 	}
 
-	if how != put {
+	if how == increment || how == putIfAbsent {
 		read := r
 		read.value = absent
 		if how == increment {
@@ -279,8 +304,8 @@ func (o *oracle) judgeWrite(how kind, r reply) error {
 	}
 
 	if !o.isApart(r) {
-		*k = key{values: []int64{r.value}, wasAbsent: k.wasAbsent}
-	} else if r.value >= putUnit {
+		*k = key{values: []int64{r.value}, wasAbsent: k.wasAbsent, wasDeleted: k.wasDeleted}
+	} else if r.value >= putUnit || how == deleteKeys {
 		// The write may reach the cluster or be set aside. One that was computed from absence must not reach it.
 		k.values = append(k.values, r.value)
 	}
@@ -295,8 +320,12 @@ func (k *key) noteFailedWrite(how kind, r reply) {
 	}
 
 	switch how {
-	case put:
+	case put, deleteKeys:
 		k.values = append(k.values, r.value)
+	case putIfAbsent:
+		if slices.Contains(k.values, absent) {
+			k.values = append(k.values, r.value)
+		}
 	case increment:
 		for _, value := range k.values {
 			if !slices.Contains(k.values, value+1) {

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -94,6 +95,57 @@ func (h *household) request(m *machine, send func(context.Context, *client.Clien
 	return replies, err
 }
 
+// dump makes a backup through the node of m. If that succeeds, it returns a reply for every key, even if the backup
+// lacks it.
+func (h *household) dump(m *machine) (replies []reply, err error) {
+	info, err := h.info(m)
+	if err != nil {
+		return nil, err
+	}
+
+	values := map[string]int64{}
+	err = h.visit(m, func(ctx context.Context, c *client.Client) error {
+		for item, err := range c.Dump(ctx, "", nil) {
+			if err == nil {
+				values[string(item.Key)], err = strconv.ParseInt(string(item.Value), 10, 64)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("dump through %s: %w", m.name, err)
+	}
+
+	for _, key := range keyNames {
+		replies = append(replies, reply{key: key, via: m, epoch: info.Map.Epoch, value: values[key]})
+	}
+	return replies, nil
+}
+
+// dumpAll makes a backup through every reachable node, and has the oracle judge those that succeed. It returns the
+// errors of the others.
+func (h *household) dumpAll() error {
+	h.t.Helper()
+	nodes := h.reachable()
+	replies := make([][]reply, len(nodes))
+	failures := make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, m := range nodes {
+		wg.Go(func() { replies[i], failures[i] = h.dump(m) })
+	}
+	wg.Wait()
+
+	for _, r := range slices.Concat(replies...) {
+		if err := h.oracle.judgeRead(r); err != nil {
+			h.t.Fatalf("a dump has succeeded, but %v", err)
+		}
+	}
+	return errors.Join(failures...)
+}
+
 // readAll reads every key through every reachable node, and has the oracle judge the replies. It returns the errors of
 // the reads that gave no answer.
 func (h *household) readAll() error {
@@ -140,6 +192,8 @@ func (h *household) write(m *machine, how kind) error {
 		case putIfAbsent:
 			value = createdValue
 			_, err = c.Create(ctx, key, strconv.AppendInt(nil, value, 10))
+		case deleteKeys:
+			_, err = c.Delete(ctx, key)
 		default:
 			value = int64(h.step) * putUnit
 			_, err = c.Put(ctx, key, strconv.AppendInt(nil, value, 10))
