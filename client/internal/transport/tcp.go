@@ -40,6 +40,7 @@ type TCP struct {
 	conn          *EntryConn // nil if not connected
 	second        *EntryConn // see [PrefersSecond]; nil if not connected
 	greeting      *Greeting  // of the latest handshake; nil once used
+	epoch         uint64     // see Epoch
 	noSecondUntil time.Time  // until when not to dial second, after a failure
 }
 
@@ -361,7 +362,15 @@ func (t *TCP) fetchInfo(wire net.Conn) (info events.Info, err error) {
 	defer t.mu.Unlock()
 	t.estimate.Clock.Set(info.Clock, t.clock.Now())
 	t.greeting = &Greeting{reply.Text, sent}
+	t.epoch = info.Map.Epoch
 	return info, nil
+}
+
+// Epoch returns the epoch of the entry node's map in the latest handshake.
+func (t *TCP) Epoch() uint64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.epoch
 }
 
 // Greeting is the info that the entry node has returned during a handshake.
