@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest"
 )
 
 // listOnce lists the keys of the cluster, and fails the test if a key is repeated or out of order.
@@ -74,4 +76,31 @@ func TestClient_List(t *testing.T) {
 	c.kill("linux")
 	c.kill("mac")
 	check("two of three", true)
+}
+
+// The refusal of a node that refills is no answer: the listing needs both other owners, and waits for a slow one.
+func TestClient_ListBesideRefillingNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 4 * time.Second
+		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 3))}
+		p.forge = func(op events.Op, to string) []string {
+			switch {
+			case op == events.OpKeys && to == "mac":
+				return []string{string(events.AppendAnswers(nil, p.Nodes["mac"].Refuse(events.ErrBusy)))}
+			case op == events.OpKeys && to == "android":
+				time.Sleep(timeout / 2) // virtual time
+			}
+			return nil
+		}
+		cl := newClient(t, p, client.Options{Timeout: timeout})
+
+		for _, err := range cl.List(t.Context(), nil) {
+			t.Errorf("with two of three owners: %v", err)
+		}
+
+		p.silent = "linux"
+		if page, _ := cl.Page(t.Context(), client.Listing{Once: true}); len(page.Faults) != 2 {
+			t.Errorf("with one of three owners, the faults are %v, want those of linux and mac", page.Faults)
+		}
+	})
 }
