@@ -23,6 +23,10 @@ type Options struct {
 	Now   func() time.Time // default: [time.Now]
 	Date  func() time.Time // the expiry clock; default: Now
 	FS    FS               // default: [OS]
+
+	// MapIsOutdated reports that the cluster has a newer map than Map. A log with another map of the same epoch then
+	// keeps its own.
+	MapIsOutdated bool
 	Log   *slog.Logger     // default: discard
 
 	// Notify receives expiries (within half a second), merges and damage, except those that Open finds; see
