@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync"
@@ -81,13 +82,20 @@ func (w *fakeBus) notify(e events.Event) {
 // clusterWithBus starts three nodes that are connected by a fakeBus.
 func clusterWithBus(t *testing.T, copies events.Copies, adjust ...func(*nodetest.Cluster)) *servers {
 	t.Helper()
+	return loggedClusterWithBus(t, nil, copies, adjust...)
+}
+
+// loggedClusterWithBus is like clusterWithBus. The servers write to log, unless that is nil.
+func loggedClusterWithBus(t *testing.T, log *slog.Logger, copies events.Copies,
+	adjust ...func(*nodetest.Cluster)) *servers {
+	t.Helper()
 	w := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){}, watch: map[*busEndpoint]*feed.Follower{}}
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 	w.copies, c.Notify = copies, w.notify
 	for _, f := range adjust {
 		f(c)
 	}
-	options := redistest.Options{Meet: true, Timeout: needs.Patience}
+	options := redistest.Options{Meet: true, Timeout: needs.Patience, Logger: log}
 	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &busEndpoint{w} })
 }
 
@@ -255,23 +263,28 @@ func TestKeyspaceNotifications_Chosen(t *testing.T) {
 	}
 }
 
-// A subscriber that does not read is disconnected, and does not block publishers.
+// A subscriber that does not read is disconnected with a warning, and does not block publishers.
 func TestPublish_SlowReader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	s := clusterWithBus(t, 1)
+	var log logBuffer
+	s := loggedClusterWithBus(t, slog.New(slog.NewTextHandler(&log, nil)), 1)
 	slow, sender := connect(t, s.addr("linux")), connect(t, s.addr("linux"))
 	slow.do("SUBSCRIBE news")
 	publish := command("PUBLISH", "news", strings.Repeat("x", 1<<20))
 	for sent := 0; ; sent++ {
 		sender.send(publish)
 		if sender.reply() == ":0\r\n" {
-			return
+			break
 		}
 		if sent > 1000 {
 			t.Fatal("the subscriber is still connected with a backlog of 1 GB")
 		}
+	}
+
+	if n := log.count("too many messages are unread"); n != 1 {
+		t.Errorf("the log has %d warnings about the subscriber, want 1", n)
 	}
 }
 
