@@ -27,7 +27,7 @@ type Options struct {
 	// MapIsOutdated reports that the cluster has a newer map than Map. A log with another map of the same epoch then
 	// keeps its own.
 	MapIsOutdated bool
-	Log   *slog.Logger     // default: discard
+	Log           *slog.Logger // default: discard
 
 	// Notify receives expiries (within half a second), merges and damage, except those that Open finds; see
 	// [Journal.Damage]. A key's events arrive in order, and an expiry follows the callback of the write that stored
