@@ -15,16 +15,21 @@ import (
 var heldKeys = origin.LastRun{IsRecorded: true, HeldKeys: true, Epoch: 1}
 
 // tryRefill lets a node hear the others, and attempts its refill a few times. It reports whether the node serves.
-// o.Ask, if set, is called before each request.
+// o.Ask, if set, is called before each request, and o.Failed after each attempt.
 func (j *journals) tryRefill(name string, o repair.Options) bool {
 	j.tb.Helper()
 	j.hearAll(name)
 
 	errGaveUp := errors.New("gave up")
 	attempts := 0
-	before := o.Ask
+	before, after := o.Ask, o.Failed
 	o.Node = j.nodes[name]
-	o.Failed = func(error) { attempts++ }
+	o.Failed = func(err error) {
+		attempts++
+		if after != nil {
+			after(err)
+		}
+	}
 	o.Ask = func(ctx context.Context, to string, op events.Op, reqs []events.Request) ([]events.Answer, error) {
 		if before != nil {
 			_, _ = before(ctx, to, op, reqs)
@@ -134,6 +139,72 @@ func TestRefill_SourceLosesItsDisk(t *testing.T) {
 		return nil, nil
 	}
 	if j.tryRefill("linux", repair.Options{Ask: loseSource}) {
+		t.Error("linux serves")
+	}
+}
+
+// giveRecord makes an empty node serve one record, as if its disk had come back.
+func (j *journals) giveRecord(name string) {
+	j.vote(name, events.OpAccept,
+		events.Request{Key: []byte("k"), Value: []byte("v"), Version: events.NewClock(time.Now).Next(), Repair: true})
+	if err := j.nodes[name].FinishRefill(events.Version{}); err != nil {
+		j.tb.Fatal(err)
+	}
+}
+
+func TestRefill_SourceReturns(t *testing.T) {
+	t.Parallel()
+	j := afterPowerCut(t, heldKeys, "linux", "mac", "android")
+	returnDisk := func(error) {
+		if j.nodes["linux"].Missing() != nil && j.nodes["mac"].Refilling() {
+			j.giveRecord("mac")
+			j.hearAll("linux")
+		}
+	}
+	if !j.tryRefill("linux", repair.Options{Failed: returnDisk}) || j.get("linux", "k").Status != events.StatusFound {
+		t.Errorf("linux does not serve the record of mac: %+v", j.get("linux", "k"))
+	}
+}
+
+// The records of a node that was still empty when they were requested must be requested again.
+func TestRefill_SourceReturnsDuringCopy(t *testing.T) {
+	t.Parallel()
+	j := afterPowerCut(t, heldKeys, "linux", "mac", "android")
+	returnDisk := func(_ context.Context, to string, op events.Op, _ []events.Request) ([]events.Answer, error) {
+		isLastRequest := to == "android" && op == events.OpRecords
+		if isLastRequest && j.nodes["mac"].Refilling() {
+			j.giveRecord("mac")
+			j.hearAll("linux")
+		}
+		return nil, nil
+	}
+	if !j.tryRefill("linux", repair.Options{Ask: returnDisk}) || j.get("linux", "k").Status != events.StatusFound {
+		t.Errorf("linux does not serve the record of mac: %+v", j.get("linux", "k"))
+	}
+}
+
+// A laptop that once held keys neither waits for a source, nor is one.
+func TestRefill_NodeThatStoresNothing(t *testing.T) {
+	t.Parallel()
+	layout := nodetest.Three(2, 2)
+	layout.Nodes[1].Rule = "nothing"
+	j := openJournals(t, layout)
+	j.lastRun = heldKeys
+	for name := range j.nodes {
+		j.lose(name)
+	}
+	if !j.tryRefill("mac", repair.Options{}) {
+		t.Error("mac, which stores nothing, does not serve")
+	}
+
+	info := j.nodes["mac"].Info()
+	info.Newest = events.NewClock(time.Now).Next()
+	info.Clean = false // so it is still a partner
+	reportRecords := func(context.Context, string, events.Op, []events.Request) ([]events.Answer, error) {
+		j.nodes["linux"].Members().RecordInfo(info, events.PathNATS, time.Now())
+		return nil, nil
+	}
+	if j.tryRefill("linux", repair.Options{Ask: reportRecords}) {
 		t.Error("linux serves")
 	}
 }
