@@ -13,6 +13,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"dht/configs/certs"
 	"dht/events"
@@ -158,6 +160,30 @@ func TestRelay_CannotUseTheToken(t *testing.T) {
 	if _, err := relay.Forward(t.Context(), "192.0.2.7:1", request); !errors.Is(err, errNoInvitation) {
 		t.Errorf("after the invitation was closed: got %v, want errNoInvitation", err)
 	}
+}
+
+// A node that has restarted knows an invitation only from the inviter's next poll.
+func TestRelay_WaitsForInviterAfterRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		relay := &Relay{Started: time.Now()}
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		for id, want := range map[string]error{"open": nil, "ended": errNoInvitation} {
+			wg.Go(func() {
+				_, err := relay.Forward(t.Context(), "192.0.2.7:1", fmt.Appendf(nil, `{"id":%q}`, id))
+				if !errors.Is(err, want) {
+					t.Errorf("%s: got %v, want %v", id, err, want)
+				}
+			})
+		}
+
+		time.Sleep(lease / 2)
+		poll(t, relay, Poll{ID: "open"})
+		time.Sleep(time.Second)
+		for _, p := range poll(t, relay, Poll{ID: "open"}) {
+			poll(t, relay, Poll{ID: "open", Replies: []Reply{{Seq: p.Seq, Message: []byte("grant")}}})
+		}
+	})
 }
 
 func TestRelay_LimitsAttempts(t *testing.T) {

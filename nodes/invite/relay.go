@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/sleep"
 )
 
 // The management verbs that an inviter sends to nodes.
@@ -42,6 +43,7 @@ type Reply struct {
 const (
 	lease          = 15 * time.Second // how long an invitation stays open without a poll
 	replyTimeout   = 20 * time.Second
+	reopenInterval = 50 * time.Millisecond // how often a request checks whether its invitation is open again
 	maxInvitations = 64
 	maxPending     = 4       // per invitation
 	maxRequest     = 4 << 10 // bytes
@@ -56,11 +58,17 @@ const (
 var errNoInvitation = fmt.Errorf("%w: the token was used or has expired, or its dht invite has ended: "+
 	"run dht invite again", events.ErrRefused)
 
+var errNoReply = fmt.Errorf("%w from dht invite: check that it still runs, and try again", events.ErrUnreachable)
+
 // Relay passes requests from newcomers (dht join) to inviters (dht invite). An inviter listens on no port, so it polls:
 // each poll keeps its invitation open, delivers its replies, and fetches the requests that are waiting.
 //
 // A Relay holds no secret. The zero value is ready, and safe for concurrent use.
 type Relay struct {
+	// Started is when the node started. Invitations do not outlive a restart, and an inviter needs some seconds to open
+	// its own again. So for one lease after Started, a request for an unknown invitation waits instead of failing.
+	Started time.Time
+
 	mu          sync.Mutex // guards what follows
 	invitations map[string]*invitation
 	seq         uint64
@@ -141,13 +149,26 @@ func (i *invitation) deliver(reply Reply) {
 
 // Forward passes the message of an unauthenticated client at the address from to its inviter, and returns the reply.
 func (r *Relay) Forward(ctx context.Context, from string, message []byte) ([]byte, error) {
-	i, w, err := r.enqueue(from, message)
+	at, _ := netip.ParseAddrPort(from) // all unparsable addresses count as one source
+	source := at.Addr().Unmap()
+	id, err := r.admit(source, message)
 	if err != nil {
 		return nil, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, replyTimeout)
 	defer cancel()
+	for r.mayReopen(id) {
+		if sleep.For(ctx, reopenInterval) != nil {
+			return nil, errNoReply
+		}
+	}
+
+	i, w, err := r.enqueue(id, source, message)
+	if err != nil {
+		return nil, err
+	}
+
 	select {
 	case reply := <-w.reply:
 		if len(reply) == 0 {
@@ -158,27 +179,37 @@ func (r *Relay) Forward(ctx context.Context, from string, message []byte) ([]byt
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		delete(i.waiting, w.Seq)
-		return nil, fmt.Errorf("%w from dht invite: check that it still runs, and try again", events.ErrUnreachable)
+		return nil, errNoReply
 	}
 }
 
-// enqueue adds a request to its invitation. Anybody can send one, so every resource is limited.
-func (r *Relay) enqueue(from string, message []byte) (*invitation, waiter, error) {
-	at, _ := netip.ParseAddrPort(from) // all unparsable addresses count as one source
-	source := at.Addr().Unmap()
-
+// admit checks a request, and returns the ID of its invitation. Anybody can send one, so every resource is limited.
+func (r *Relay) admit(source netip.Addr, message []byte) (id string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if !r.allow(source) {
-		return nil, waiter{}, fmt.Errorf("%w: too many attempts to join: wait a minute", events.ErrBusy)
+		return "", fmt.Errorf("%w: too many attempts to join: wait a minute", events.ErrBusy)
 	}
 
 	var e envelope
 	if len(message) > maxRequest || json.Unmarshal(message, &e) != nil {
-		return nil, waiter{}, fmt.Errorf("%w: this is not a request of dht join", events.ErrBadRequest)
+		return "", fmt.Errorf("%w: this is not a request of dht join", events.ErrBadRequest)
 	}
+	return e.ID, nil
+}
 
-	i := r.invitations[e.ID]
+// mayReopen reports whether an unknown invitation may be from before the node's restart; see [Relay.Started].
+func (r *Relay) mayReopen(id string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.invitations[id] == nil && time.Since(r.Started) < lease
+}
+
+// enqueue adds a request to its invitation.
+func (r *Relay) enqueue(id string, source netip.Addr, message []byte) (*invitation, waiter, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	i := r.invitations[id]
 	switch {
 	case i == nil || i.closed || time.Since(i.polled) > lease:
 		return nil, waiter{}, errNoInvitation

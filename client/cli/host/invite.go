@@ -3,6 +3,7 @@ package host
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"dht/configs"
 	"dht/configs/certs"
@@ -23,7 +24,7 @@ func (n *Node) openRelay() func(ctx context.Context, from string, message []byte
 		return nil
 	}
 
-	relay := new(invite.Relay)
+	relay := &invite.Relay{Started: time.Now()}
 	recovery := recoverer{n.config, n.certs, n.settings, func(node string) bool { return n.renewer.HasLeft(node) }}
 	n.verbs.handle(invite.PollVerb, relay.Poll)
 	n.verbs.handle(invite.ProbeVerb, invite.HandleProbe)
