@@ -7,6 +7,7 @@ import (
 	"dht/events"
 	"dht/events/util/shellword"
 	"dht/nodes/placement"
+	"dht/nodes/store"
 )
 
 // startingMap returns the map of the cluster file, or a newer one that the store lacks; see Adopted in package
@@ -57,8 +58,10 @@ func (n *Node) lacksMap(file, recorded *placement.Map) bool {
 		return false
 	}
 
-	// The file of a node that waits to be added has the cluster's epoch, but has not been applied.
-	waits := recorded.Epoch() == file.Epoch() && recorded.Index(n.self.Name) < 0
+	// A file that adds or removes a node has the cluster's epoch, and may not have been applied yet.
+	isNewNode := recorded.Index(n.self.Name) < 0
+	changesMembers := recorded.ID() != file.ID() && store.SameExceptMembers(recorded.Cluster(), file.Cluster())
+	waits := recorded.Epoch() == file.Epoch() && (isNewNode || changesMembers)
 	if stored := n.store.Maps(); len(stored) > 0 {
 		return recorded.Epoch() > stored[0].Epoch || (waits && stored[0].Epoch == file.Epoch())
 	}
