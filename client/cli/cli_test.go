@@ -19,6 +19,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/nats-io/nats.go"
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"dht/client/cli"
@@ -60,6 +61,7 @@ func TestScripts(t *testing.T) {
 			"during":      during,
 			"waitfor":     waitFor,
 			"cert":        writeCertificate,
+			"request":     natsRequest,
 			"needs":       needsPrograms,
 		},
 		RequireExplicitExec: true,
@@ -114,6 +116,15 @@ func writeCertificate(ts *testscript.TestScript, _ bool, args []string) {
 	ts.Check(os.WriteFile(ts.MkAbs(args[0]), slices.Concat(
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key})), 0o600))
+}
+
+// request ADDR SUBJECT FILE sends the contents of FILE to a NATS server, and waits for the reply.
+func natsRequest(ts *testscript.TestScript, _ bool, args []string) {
+	conn, err := nats.Connect(args[0], nats.Timeout(needs.Patience))
+	ts.Check(err)
+	defer conn.Close()
+	_, err = conn.Request(args[1], []byte(ts.ReadFile(args[2])), needs.Patience)
+	ts.Check(err)
 }
 
 // exits STATUS COMMAND… runs a command that must exit with STATUS. The script can then check stdout and stderr.

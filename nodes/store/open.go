@@ -126,13 +126,16 @@ func Open(dir string, o Options) (_ *Journal, err error) {
 	return f.journal, nil
 }
 
+// ErrCannotCreate means that the data directory does not exist and cannot be created.
+var ErrCannotCreate = errors.New("create data directory")
+
 // acquireDir locks dir, creating it if necessary.
 func acquireDir(dir string, o Options) (*dataDir, error) {
 	if o.ReadOnly {
 		return lockDir(o.FS, dir, true)
 	}
 	if err := o.FS.MkdirAll(dir); err != nil {
-		return nil, fmt.Errorf("create data directory: %w", err)
+		return nil, fmt.Errorf("%w: %w", ErrCannotCreate, err)
 	}
 	dataDir, err := lockDir(o.FS, dir, false)
 	if writeProtected(err) {
