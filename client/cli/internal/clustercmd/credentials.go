@@ -41,8 +41,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			s.SupersedeAddress(i.token.Name, i.node.Reached().TCP)
 		}
 
-		user := access.User{Name: i.token.Login(), Role: access.Role(i.flags.role), Keys: i.flags.keys}
-		s.SetUser(access.Account{User: user, Hash: r.Hash})
+		s.SetUser(access.Account{User: i.flags.login(i.token.Login()), Hash: r.Hash})
 		if i.token.Kind != invite.ForNode {
 			return nil
 		}
