@@ -157,9 +157,10 @@ func TestManual_ShareConfiguration(t *testing.T) {
 
 	r.useCronEnvironment()
 	r.run(`mkdir boot && printf '#!/bin/sh\necho "booted $PORT"\n' > boot/blog && chmod +x boot/blog`, "")
-	for line := range strings.Lines(blocks(t, page, "crontab")[0]) {
-		leaveRunning("cd boot; " + strings.TrimPrefix(line, "@reboot "))
-	}
+	leaveRunning("cd boot; " + strings.TrimPrefix(blocks(t, page, "crontab")[0], "@reboot "))
+	_, service, _ := strings.Cut(blocks(t, page, "ini")[0], "ExecStart=%h/go/bin/")
+	service, _, _ = strings.Cut(service, "\n")
+	leaveRunning("cd boot; PATH=$PATH:$HOME/go/bin; " + service)
 	w.await("boot/blog.conf", "theme = dark\n")
 	w.await("output", "booted 9090\n")
 }
