@@ -102,3 +102,29 @@ func TestFileWriter_OutlastsItsOutput(t *testing.T) {
 		t.Errorf("got %q, want a warning", log)
 	}
 }
+
+// A file that is equal already counts as changed only if a failed write may have made it so.
+func TestFileWriter_EqualFile(t *testing.T) {
+	f := newWriterFixture(t)
+	f.must(os.WriteFile(f.file.path, []byte("one"), 0o600))
+	f.must(f.put("one"))
+	if log := f.stderr.String(); log != "" {
+		t.Errorf("got %q for a file that was current at the start", log)
+	}
+
+	moveBack := f.moveAway()
+	f.must(f.put("two"))
+	moveBack()
+	f.must(os.WriteFile(f.file.path, []byte("two"), 0o600))
+	f.must(f.retry(t.Context()))
+	if log := f.stderr.String(); !strings.Contains(log, "wrote ") {
+		t.Errorf("got %q, want a report of the change", log)
+	}
+
+	// The value that once failed must not return.
+	f.must(f.put("three"))
+	f.must(f.retry(t.Context()))
+	if got, _ := os.ReadFile(f.file.path); string(got) != "three" {
+		t.Errorf("the file has %q, want three", got)
+	}
+}
