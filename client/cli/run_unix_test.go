@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"syscall"
 	"testing"
@@ -79,7 +80,7 @@ func TestRun_Restarts(t *testing.T) {
 
 func TestRun_RestartOutlastsAnOutage(t *testing.T) {
 	c := newLockCluster(t)
-	r := c.runRestarting(strings.Replace(logsA, "(", "(trap 'echo resized > signal' WINCH; ", 1))
+	r := c.runRestarting(logsA)
 
 	c.stop("android")
 	c.await("stderr", "keeps running with its variables")
@@ -92,25 +93,150 @@ func TestRun_RestartOutlastsAnOutage(t *testing.T) {
 	c.dht("put", "app/A", "2")
 	c.await("log", "start 2\n")
 
-	// The guard learns of an instance only after its start. A signal is passed on after that.
-	_ = r.cmd.Process.Signal(syscall.SIGWINCH)
-	c.await("signal", "resized")
-
 	// The guard stops the descendants too.
 	_ = r.cmd.Process.Kill()
 	c.await("log", "start 1\nend\nstart 2\nend\n")
 }
 
-func TestRun_RestartEndsWithTheProgram(t *testing.T) {
+// A wrong value is tried twice. The program then serves with the old one, and gets the correction.
+func TestRun_FallsBack(t *testing.T) {
 	c := newLockCluster(t)
 	r := c.runRestarting(`trap 'echo reload >> log' HUP; echo "start $A" >> log
-		while [ $A = 1 ]; do sleep 0.05; done; exit 42`)
+		while [ $A != wrong -a ! -e broken ]; do sleep 0.05; done; exit 42`)
 
 	_ = r.cmd.Process.Signal(syscall.SIGHUP)
 	c.await("log", "reload\n")
+	c.dht("put", "app/A", "wrong")
+	c.await("stderr", "dht: warning: sh runs with the old values of A, secrets included")
+	c.await("log", "start 1\nreload\nstart wrong\nstart wrong\nstart 1\n")
 	c.dht("put", "app/A", "2")
-	r.wantExit(42, "start 1\nreload\nstart 2\n")
-	c.await("stderr", "exited with status 42 since its variables changed")
+	c.await("log", "start 2\n")
+
+	// The new value has not run for a minute, and the old one fails too.
+	c.touch("broken")
+	r.wantExit(42, "start 1\nreload\nstart wrong\nstart wrong\nstart 1\nstart 2\nstart 2\nstart 1\n")
+	c.await("stderr", "sh has exited with status 42, and is not started again")
+}
+
+func (w *workspace) touch(name string) {
+	w.t.Helper()
+	if err := os.WriteFile(filepath.Join(w.dir, name), nil, 0o600); err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func TestRun_RestartEndsWithTheProgram(t *testing.T) {
+	c := newLockCluster(t)
+	r := c.runRestarting(`echo "start $A" >> log; while [ $A = 1 ]; do sleep 0.05; done; kill $$`)
+
+	c.dht("put", "app/A", "2")
+	r.wantExit(143, "start 1\nstart 2\n")
+	if got := c.file("stderr"); !strings.Contains(got, "status 143") || strings.Contains(got, "variables") {
+		t.Errorf("stderr is %q, want the status without blame for the variables", got)
+	}
+}
+
+// waitsForWorker is a server that logs each SIGTERM, and then lets its worker finish. The worker has no handler.
+const waitsForWorker = `trap 'echo term >> log; : > stopping' TERM
+	(until [ -e stopping ]; do sleep 0.05; done; sleep 0.3; rm stopping; echo finished >> log) &
+	echo "start $A" >> log
+	while kill -0 $! 2>/dev/null; do wait; done`
+
+// The server gets one SIGTERM and its worker none, both at a restart and at the end.
+func TestRun_ProgramStopsItsWorkers(t *testing.T) {
+	for name, test := range map[string]struct {
+		script string
+		status int
+	}{
+		"alone":               {`exec sh -c "$SERVER"`, 0},
+		"after a command":     {`true && sh -c "$SERVER" && true`, 143},
+		"script with a trap":  {`trap 'sleep 0.2; exit 3' TERM; sh -c "$SERVER" & wait`, 3},
+		"script that remains": {`trap 'exit 3' TERM; sh -c "$SERVER"`, 3},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newLockCluster(t)
+			// After 7 s, the worker of a script that remains gets SIGTERM together with its server.
+			server := waitsForWorker
+			if name == "script that remains" {
+				server = strings.Replace(server, "(", "(trap '' TERM; ", 1)
+			}
+			c.dht("put", "app/SERVER", server)
+			r := c.runRestarting(test.script)
+
+			c.dht("put", "app/A", "2")
+			c.await("log", "start 2\n")
+			_ = r.cmd.Process.Signal(syscall.SIGTERM)
+			r.wantExit(test.status, "start 1\nterm\nfinished\nstart 2\nterm\nfinished\n")
+		})
+	}
+}
+
+// The guard takes over a stop, and signals only the processes that have had no SIGTERM.
+func TestRun_KilledDuringAStop(t *testing.T) {
+	c := newLockCluster(t)
+	c.dht("put", "app/WORKER", `trap 'echo worker >> log; exit' TERM; echo "start $A" >> log
+		while :; do sleep 0.05; done`)
+	c.dht("put", "app/SERVER", `trap 'echo server >> log' TERM; sh -c "$WORKER" &
+		until [ -e release ]; do sleep 0.05; done`)
+	r := c.runRestarting(`sh -c "$SERVER" & wait`)
+
+	_ = r.cmd.Process.Signal(syscall.SIGTERM)
+	c.await("log", "server\n")
+	c.dht("get", "app/A") // gives the order time to reach the guard
+	_ = r.cmd.Process.Kill()
+	c.dht("get", "app/A") // gives the guard time for a second signal
+	c.touch("release")
+	c.await("log", "start 1\nserver\nworker\n")
+}
+
+// Neither a lock, nor an ignored key, nor a value that is too large stops the program. A key with a TTL does.
+func TestRun_ChangesWithoutRestart(t *testing.T) {
+	c := newLockCluster(t)
+	r := c.runRestarting(logsA)
+	lock := c.command("lock", "app/migrate", "--", "sh", "-c", "echo held > lock; exec sleep 600")
+	if err := lock.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = lock.Process.Signal(syscall.SIGTERM); _ = lock.Wait() })
+	c.await("lock", "held")
+
+	const ignored = "dht: warning: sh does not get the change of GORACE, because the environment has a value that wins; " +
+		"to use the cluster's, pass --override\n"
+	c.dht("put", "app/GORACE", "one")
+	c.await("stderr", ignored)
+	c.dht("put", "app/GORACE", "two")
+	c.await("stderr", ignored+ignored)
+
+	if runtime.GOOS == "linux" && os.Getpagesize() == 4096 {
+		big := "BIG=" + strings.Repeat("x", 128<<10)
+		if err := os.WriteFile(filepath.Join(c.dir, "big.env"), []byte(big), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.dht("load", "big.env", "--into", "app/")
+		c.await("stderr", "keeps running with its variables: cannot run sh: BIG is too large")
+		c.dht("delete", "app/BIG")
+	}
+
+	c.dht("put", "app/TOKEN", "secret", "--ttl", "1h")
+	c.await("stderr", "dht: restarting sh for TOKEN\n")
+	c.await("log", "start 1\nend\nstart 1\n")
+	_ = r.cmd.Process.Signal(syscall.SIGTERM)
+	r.wantExit(143, "start 1\nend\nstart 1\nend\n")
+}
+
+func TestRun_NamesADaemon(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux finds a process whose parent has exited")
+	}
+	needs.Programs(t, "setsid")
+	c := newLockCluster(t)
+	r := c.runRestarting(`setsid sh -c 'echo "start $A" >> log; until [ -e release ]; do sleep 0.05; done; echo end >> log' &
+		until [ -e log ]; do sleep 0.05; done`)
+
+	r.wantExit(0, "start 1\n")
+	c.touch("release")
+	c.await("stderr", "sh has detached itself as process")
+	c.await("log", "end\n")
 }
 
 // A program that ignores SIGTERM is killed. A signal to exit that arrives meanwhile prevents the next start.
@@ -179,8 +305,6 @@ func TestRun_NoRestartAfterManySignals(t *testing.T) {
 	}
 	_ = r.cmd.Process.Signal(syscall.SIGTERM)
 	c.dht("get", "app/A") // gives the signal time to arrive
-	if err := os.WriteFile(filepath.Join(c.dir, "release"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	c.touch("release")
 	r.wantExit(130, "start 1\nterm\n")
 }

@@ -33,8 +33,8 @@ type Order struct {
 	// Terminate and Kill are the times for SIGTERM and SIGKILL. Terminate is [app.Forever] if the holder sends SIGTERM
 	// itself. Otherwise the guard also sends it as soon as the holder is gone.
 	Terminate, Kill time.Duration
-	// Grace, if it is set, brings Kill forward to that long after the holder is gone.
-	Grace time.Duration
+	// Graceful selects a graceful stop for when the holder is gone; see graceful.go.
+	Graceful bool
 }
 
 // Never is a time for an [Order] that is not reached.
@@ -173,11 +173,14 @@ func enforce(clock uptime.Clock, orders <-chan Order) {
 		}
 	}
 
+	if current.Graceful {
+		tree.NoteParentDeath()
+		stopGracefully(clock, &tree, func() {})
+		return
+	}
+
 	if current.Terminate != app.Forever { // otherwise the holder has sent SIGTERM
 		tree.Terminate()
-	}
-	if current.Grace > 0 {
-		current.Kill = min(current.Kill, clock.Elapsed()+current.Grace)
 	}
 	AwaitExit(clock, &tree, current.Kill)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"dht/client"
+	"dht/client/cli/internal/environ"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -17,9 +18,9 @@ var awkwardValues = []string{"", " a ", "'", "''", `'\''`, `"`, `\`, `a\nb`, "$(
 
 func configurationOf(t *testing.T, pairs ...string) *configuration {
 	t.Helper()
-	c := &configuration{prefix: "blog/"}
+	c := &configuration{environ.Config{Prefix: "blog/"}}
 	for i := 0; i < len(pairs); i += 2 {
-		if err := c.add(client.Item{Key: []byte("blog/" + pairs[i]), Value: []byte(pairs[i+1])}); err != nil {
+		if err := c.Add(client.Item{Key: []byte("blog/" + pairs[i]), Value: []byte(pairs[i+1])}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -67,7 +68,7 @@ func TestConfiguration_ShellReadsLiterally(t *testing.T) {
 func TestConfiguration_Variables(t *testing.T) {
 	accepts := func(name, value string, allowed ...string) bool {
 		c := configurationOf(t, name, value)
-		c.allowed = allowed
+		c.Allowed = allowed
 		_, err := c.encode(formatEnv)
 		return err == nil
 	}

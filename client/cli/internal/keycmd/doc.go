@@ -1,5 +1,5 @@
 // Package keycmd implements the commands that read and write keys: put, get, incr, delete, keys, explain, history,
-// restore, undo, dump, load and run.
+// restore, undo, dump and load.
 //
 // The work is done by packages client and restore. This package parses the flags, asks for confirmation, and words the
 // results. Keys and values are escaped before they reach a terminal, and a command whose result may lack keys says so.

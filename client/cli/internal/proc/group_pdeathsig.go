@@ -4,6 +4,8 @@ package proc
 
 import "syscall"
 
+const terminatesWithParent = true
+
 // newProcessGroup returns the attributes for a child in its own process group. The kernel terminates the child if this
 // process is killed, so that no orphaned node keeps its data directory locked.
 func newProcessGroup() *syscall.SysProcAttr {

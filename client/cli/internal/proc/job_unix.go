@@ -60,18 +60,17 @@ type Job struct {
 	running sync.WaitGroup
 }
 
-// StartJob starts cmd. The caller must close the job. For marker, see [Tree].
+// StartJob starts cmd. tree is from [NewTree], and cmd's environment has its marker. The caller must close the job.
 //
 // A process can run only one job at a time, and start no other child meanwhile, because waiting for the job may reap
 // any child of the process.
-func StartJob(cmd *exec.Cmd, marker string) (*Job, error) {
+func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 	// An earlier job has made this process ignore SIGTTOU. A child inherits that, but not a handler.
 	if signal.Ignored(syscall.SIGTTOU) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTTOU)
 		defer signal.Ignore(syscall.SIGTTOU)
 	}
 
-	tree := newTree(marker)
 	cmd.SysProcAttr = newProcessGroup()
 	if err := cmd.Start(); err != nil {
 		return nil, err

@@ -15,6 +15,21 @@ import (
 // Tree is a job object, which contains all descendants of a command. It is valid only in the process that created it.
 type Tree struct{ Handle windows.Handle }
 
+// NewTree returns a tree for [StartJob]. Only Unix needs a marker, to find the job's orphans.
+func NewTree(string) *Tree { return &Tree{} }
+
+// TerminateRoots is like Kill, and returns false.
+func (t *Tree) TerminateRoots() bool {
+	t.Kill()
+	return false
+}
+
+// TerminateRest is like Kill.
+func (t *Tree) TerminateRest() { t.Kill() }
+
+// NoteParentDeath does nothing.
+func (*Tree) NoteParentDeath() {}
+
 // Terminate is like Kill, because Windows has no SIGTERM.
 func (t *Tree) Terminate() { t.Kill() }
 
@@ -51,8 +66,8 @@ type Job struct {
 	running sync.WaitGroup
 }
 
-// StartJob starts cmd. The caller must close the job. Only Unix needs the second argument, to find the job's orphans.
-func StartJob(cmd *exec.Cmd, _ string) (*Job, error) {
+// StartJob starts cmd. tree is from [NewTree]. The caller must close the job.
+func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 	if err := KillChildrenOnExit(); err != nil {
 		return nil, err
 	}
@@ -63,7 +78,8 @@ func StartJob(cmd *exec.Cmd, _ string) (*Job, error) {
 	}
 
 	exited := make(chan int, 1)
-	j := &Job{Tree: &Tree{handle}, Exited: exited}
+	tree.Handle = handle
+	j := &Job{Tree: tree, Exited: exited}
 	if err := cmd.Start(); err != nil {
 		j.Close()
 		return nil, err

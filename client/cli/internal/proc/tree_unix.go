@@ -23,6 +23,9 @@ type Tree struct {
 	Marker  string    // an entry of the environment that is unique to the job
 	Session *int      // if set, other sessions are spared; 0 if the session's leader is outside the PID namespace
 
+	// Terminated has the IDs of the processes that TerminateRoots and TerminateRest must not signal again.
+	Terminated []int
+
 	known map[Process]bool
 }
 
@@ -36,10 +39,11 @@ type Process struct {
 type processInfo struct {
 	Process
 	parent, group int
+	isWholeGroup  bool // the system does not list processes, so this stands for all in the group
 }
 
-// newTree prepares this process for starting a job, and returns the tree without its group.
-func newTree(marker string) *Tree {
+// NewTree prepares this process for starting a job, and returns the tree without its group, which [StartJob] sets.
+func NewTree(marker string) *Tree {
 	t := &Tree{Marker: marker}
 	if !adoptOrphans() {
 		return t
@@ -74,21 +78,22 @@ func withDescendants(all []processInfo, isRoot func(processInfo) bool) (found []
 
 // scan returns the processes to stop. If the system does not list processes, it returns only the group's leader, or
 // nothing once the group is empty.
-// A group of 0 or 1 is not a job's: kill(2) would take it for this process's own group, or for all processes.
 func (t *Tree) scan() []processInfo {
+	// A group of 0 or 1 is not a job's: kill(2) would take it for this process's own group, or for all processes.
+	hasGroup := t.Group > 1
 	all, err := listProcesses()
 	switch {
-	case t.Group <= 1, err != nil && t.Group.Empty():
+	case err != nil && (!hasGroup || t.Group.Empty()):
 		return nil
 	case err != nil:
-		return []processInfo{{Process: Process{ID: int(t.Group)}, group: int(t.Group)}}
+		return []processInfo{{Process: Process{ID: int(t.Group)}, group: int(t.Group), isWholeGroup: true}}
 	}
 
 	// While the reaper lives, the job's orphans are its children. Otherwise only the marker identifies them.
 	adopting := slices.ContainsFunc(all, func(p processInfo) bool { return p.Process == t.Reaper })
 	found := withDescendants(all, func(p processInfo) bool {
 		switch {
-		case p.group == int(t.Group), t.known[p.Process]:
+		case hasGroup && p.group == int(t.Group), t.known[p.Process]:
 			return true
 		case adopting && p.parent == t.Reaper.ID:
 			return !slices.Contains(t.Foreign, p.Process)
@@ -149,6 +154,46 @@ func (t *Tree) Running() (ids []int) {
 
 // Terminate asks the processes to exit, including those that are stopped.
 func (t *Tree) Terminate() { t.signal(syscall.SIGTERM, syscall.SIGCONT) }
+
+// TerminateRoots is like Terminate for the processes that have no parent in the tree. It skips those in t.Terminated,
+// and adds the others. It reports whether there were any.
+func (t *Tree) TerminateRoots() bool {
+	found := t.scan()
+	isInTree := map[int]bool{}
+	for _, p := range found {
+		isInTree[p.ID] = true
+	}
+	return t.terminateOnce(slices.DeleteFunc(found, func(p processInfo) bool { return isInTree[p.parent] }))
+}
+
+// TerminateRest is like TerminateRoots for all processes.
+func (t *Tree) TerminateRest() { t.terminateOnce(t.scan()) }
+
+func (t *Tree) terminateOnce(processes []processInfo) (signaled bool) {
+	for _, p := range processes {
+		if slices.Contains(t.Terminated, p.ID) {
+			continue
+		}
+		t.Terminated = append(t.Terminated, p.ID)
+		signaled = true
+
+		target := p.ID
+		if p.isWholeGroup {
+			target = -p.ID
+		}
+		_ = syscall.Kill(target, syscall.SIGTERM)
+		_ = syscall.Kill(target, syscall.SIGCONT)
+	}
+	return signaled
+}
+
+// NoteParentDeath records that the process that started the job is gone. Some systems have then sent SIGTERM to the
+// job's command.
+func (t *Tree) NoteParentDeath() {
+	if terminatesWithParent {
+		t.Terminated = append(t.Terminated, int(t.Group))
+	}
+}
 
 // Kill kills the processes. One that forks meanwhile may leave a child, so repeat it while any are running.
 func (t *Tree) Kill() { t.signal(syscall.SIGKILL) }

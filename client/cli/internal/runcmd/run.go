@@ -1,4 +1,4 @@
-package keycmd
+package runcmd
 
 import (
 	"bytes"
@@ -8,9 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -18,13 +18,16 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/environ"
 	"dht/client/cli/internal/proc"
 	"dht/events"
 	"dht/events/util/prose"
+	"dht/events/util/uptime"
 )
 
-// runner holds the flags of dht run.
+// runner holds the arguments and flags of dht run.
 type runner struct {
+	argv     []string
 	prefixes []string
 	allowed  []string
 	override bool
@@ -55,7 +58,9 @@ func Run(a *app.App) *cobra.Command {
 			if r.wait < 0 {
 				return fmt.Errorf("%w--wait is negative: pass a duration such as 5m", app.ErrUsage)
 			}
-			return r.run(cmd.Context(), a, args)
+
+			r.argv = args
+			return r.run(cmd.Context(), a)
 		},
 	}
 
@@ -66,37 +71,41 @@ func Run(a *app.App) *cobra.Command {
 	cmd.Flags().BoolVar(&r.restart, "restart", false, "restart COMMAND when its variables change")
 	cmd.Flags().BoolVar(&r.override, "override", false, "replace variables that are already set")
 	cmd.Flags().DurationVar(&r.wait, "wait", 0, "keep trying for `DURATION` while the cluster is unavailable")
-	registerAllow(cmd, &r.allowed)
+	environ.RegisterAllow(cmd, &r.allowed)
 	return cmd
 }
 
-// run reads the keys, and executes argv with them as its environment variables.
-func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
-	path, err := exec.LookPath(argv[0])
+// run reads the keys, and executes r.argv with them as its environment variables.
+func (r *runner) run(ctx context.Context, a *app.App) error {
+	path, err := exec.LookPath(r.argv[0])
 	if err != nil {
-		return app.StartError(argv[0], err)
+		return app.StartError(r.argv[0], err)
 	}
 
 	a.PrintsData() // the program's output may be data that is saved
+
+	// These lines appear among those of the program.
+	a.Prefix = "dht: "
+	defer func() { a.Prefix = "" }()
+
 	if r.restart {
-		return r.runRestarting(ctx, a, argv)
+		return r.supervise(ctx, a)
 	}
 
-	var variables []client.Item
+	var env environment
 	err = a.WaitForCluster(ctx, r.wait, func() error {
 		c, err := a.Client(ctx)
 		if err != nil {
 			return err
 		}
 		defer c.Close()
-		variables, err = r.read(ctx, c)
+		env, err = r.read(ctx, c)
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("%s was not started: %w", argv[0], err)
+		return fmt.Errorf("%s was not started: %w", r.argv[0], err)
 	}
-	env, ignored := addToEnvironment(os.Environ(), variables, r.override)
-	noteIgnored(a, ignored)
+	noteIgnored(a, env)
 
 	// Stop catching signals before the last check of ctx. A signal that was caught after that check would only cancel
 	// ctx, and the command would start all the same.
@@ -104,19 +113,77 @@ func (r *runner) run(ctx context.Context, a *app.App, argv []string) error {
 	if ctx.Err() != nil {
 		return events.ErrInterrupted
 	}
-	return startError(argv[0], proc.Exec(path, argv, env))
+	return app.StartError(r.argv[0], proc.Exec(path, r.argv, env.variables))
 }
 
-// startError is like [app.StartError], for a command whose environment comes from keys.
-func startError(name string, err error) error {
-	if errors.Is(err, syscall.E2BIG) {
-		err = errors.New("the values are too large for an environment: move the largest to another prefix")
+// supervise is like run, but restarts the program when its variables change.
+func (r *runner) supervise(ctx context.Context, a *app.App) error {
+	// A signal cancels ctx, but the program may take SIGHUP for a reload. So ctx ends only the start.
+	following, stopFollowing := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopFollowing()
+	endStart := context.AfterFunc(ctx, stopFollowing)
+
+	var w *prefixWatch
+	var env environment
+	err := a.WaitForCluster(ctx, r.wait, func() (err error) {
+		if w, err = r.watch(following, a); err != nil {
+			return err
+		}
+		if env, err = r.read(ctx, w.client); err != nil {
+			w.close()
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("%s was not started: %w", r.argv[0], err)
 	}
-	return app.StartError(name, err)
+	noteIgnored(a, env)
+
+	f := &follower{runner: r, app: a, updates: make(chan environment, 1)}
+	var background sync.WaitGroup
+	background.Go(func() { f.run(following, w) })
+	defer background.Wait()
+	defer stopFollowing()
+
+	s := &supervisor{app: a, argv: r.argv, clock: uptime.New(), signals: catchSignals(), updates: f.updates}
+	defer s.signals.close()
+	if !endStart() {
+		return events.ErrInterrupted
+	}
+
+	status, err := s.run(env)
+	if err == nil && status != 0 {
+		return app.Reported(app.ExitError(status))
+	}
+	return err
 }
 
-// read returns the variables of all prefixes, sorted by name. Of two with the same name, that of the later prefix wins.
-func (r *runner) read(ctx context.Context, c *client.Client) (variables []client.Item, _ error) {
+// noteIgnored names the keys that the command does not get. Their values may be secrets.
+func noteIgnored(a *app.App, env environment) {
+	if names := env.ignoredSince(environment{}); len(names) > 0 {
+		a.Cautionf("warning: the environment has another value for %s, which wins; to use the cluster's, pass --override",
+			prose.List(names))
+	}
+}
+
+// read returns the program's environment. It fails if the program could not be started with it, so that a running one
+// is not stopped in vain.
+func (r *runner) read(ctx context.Context, c *client.Client) (environment, error) {
+	items, err := r.readPrefixes(ctx, c)
+	if err != nil {
+		return environment{}, err
+	}
+
+	env := newEnvironment(os.Environ(), items, r.override)
+	if err := proc.CheckEnvironment(r.argv, env.variables); err != nil {
+		return environment{}, app.StartError(r.argv[0], err)
+	}
+	return env, nil
+}
+
+// readPrefixes returns the variables of all prefixes, sorted by name. Of two with the same name, that of the later
+// prefix wins.
+func (r *runner) readPrefixes(ctx context.Context, c *client.Client) (variables []client.Item, _ error) {
 	for _, prefix := range slices.Backward(r.prefixes) {
 		items, err := r.readPrefix(ctx, c, prefix)
 		if err != nil {
@@ -131,7 +198,7 @@ func (r *runner) read(ctx context.Context, c *client.Client) (variables []client
 
 // readPrefix returns the variables of one prefix. It fails if there is none, or if one is unusable or may be missing.
 func (r *runner) readPrefix(ctx context.Context, c *client.Client, prefix string) ([]client.Item, error) {
-	config := configuration{prefix: prefix, allowed: r.allowed}
+	config := environ.Config{Prefix: prefix, Allowed: r.allowed}
 	var failures error
 	for item, err := range c.Dump(ctx, "", []byte(prefix)) {
 		// With app/ and app/prod/, the keys of the longer prefix are not variables of the shorter one too.
@@ -142,7 +209,7 @@ func (r *runner) readPrefix(ctx context.Context, c *client.Client, prefix string
 		case err != nil:
 			failures = errors.Join(failures, err)
 		case !slices.ContainsFunc(r.prefixes, isNested):
-			if err := config.add(item); err != nil {
+			if err := config.Add(item); err != nil {
 				return nil, err
 			}
 		}
@@ -153,51 +220,10 @@ func (r *runner) readPrefix(ctx context.Context, c *client.Client, prefix string
 		return nil, events.ErrInterrupted
 	case failures != nil:
 		return nil, app.OneLine(failures)
-	case len(config.items) == 0: // a typo must not start the program with the defaults of another prefix
+	case len(config.Items) == 0: // a typo must not start the program with the defaults of another prefix
 		return nil, fmt.Errorf("%w: no key begins with %q; list the keys with dht keys", events.ErrNotFound, prefix)
 	}
-	return config.items, config.checkVariables()
-}
-
-// addToEnvironment adds items to env, whose elements are NAME=VALUE. A variable that is set already keeps its value,
-// unless override is set. ignored names those that thereby differ from their items.
-func addToEnvironment(env []string, items []client.Item, override bool) (_, ignored []string) {
-	inherited := len(env)
-	for _, item := range items {
-		variable := string(item.Key) + "=" + string(item.Value)
-		i := slices.IndexFunc(env[:inherited], func(other string) bool { return hasName(other, item.Key) })
-		switch {
-		case i < 0:
-			env = append(env, variable)
-		case override:
-			env[i] = variable
-		case env[i][len(item.Key):] != variable[len(item.Key):]:
-			ignored = append(ignored, string(item.Key))
-		}
-	}
-	return env, ignored
-}
-
-// noteIgnored names the keys that the command does not get. Their values may be secrets.
-func noteIgnored(a *app.App, names []string) {
-	if len(names) > 0 {
-		a.Cautionf("warning: the environment has another value for %s, which wins; to use the cluster's, pass --override",
-			prose.List(names))
-	}
-}
-
-// hasName reports whether variable, which is NAME=VALUE, has the name.
-func hasName(variable string, name []byte) bool {
-	own, _, found := strings.Cut(variable, "=")
-	return found && len(own) == len(name) && nameOf([]byte(own)) == nameOf(name)
-}
-
-// nameOf returns the form in which the system compares the name of a variable. Windows ignores its case.
-func nameOf(name []byte) string {
-	if runtime.GOOS == "windows" {
-		return strings.ToUpper(string(name))
-	}
-	return string(name)
+	return config.Items, config.Check()
 }
 
 const runHelp = `Run a command with a variable for each key that begins with PREFIX.
@@ -211,10 +237,20 @@ prefix has no key, or if a name or value cannot be a variable.
 
 The keys are read once, unless you pass --restart. COMMAND is then restarted
 when its variables have changed and the keys have been quiet for a second, or
-after ten seconds at most. It and its descendants get SIGTERM, and SIGKILL after
-10 s; also if dht run is killed. During an outage, or while the keys are gone or
-unusable, COMMAND keeps running. If it ends by itself, so does dht run. Ctrl-Z
-does not suspend it. A helper process, dht lock-guard, runs beside it.
+after ten seconds at most. During an outage, or while the keys are gone or
+unusable, COMMAND keeps running. A lock of dht lock is not a variable.
+
+If COMMAND fails within a minute of a restart, it is tried once more after 2 s.
+If it fails again, it runs with the variables that last worked, until the keys
+change. Those are the ones with which it first started, or last ran for a
+minute. A warning says every hour that old values, also secrets, are in use.
+A failure is any exit status but 0, 129, 130, 131 and 143. In every other case,
+and if COMMAND fails with the old variables too, dht run ends when COMMAND does.
+
+At a restart, and when dht run is terminated or killed, COMMAND gets SIGTERM.
+Each descendant gets it once its parent has exited, or after 7 s. SIGKILL
+follows after 10 s. COMMAND must stay in the foreground, and Ctrl-Z does not
+suspend it. A helper process, dht lock-guard, runs beside it.
 
 Users who can write to the prefix control the program, and every joined machine
 is a writer. Variables that are known to load code, such as PATH, LD_PRELOAD,

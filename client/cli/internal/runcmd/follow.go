@@ -1,4 +1,4 @@
-package keycmd
+package runcmd
 
 import (
 	"context"
@@ -92,8 +92,7 @@ func awaitQuiet(ctx context.Context, activity <-chan struct{}, deadline time.Tim
 type follower struct {
 	*runner
 	app     *app.App
-	program string
-	updates chan []client.Item // holds the latest variables that the supervisor has not seen
+	updates chan environment // holds the latest one that the supervisor has not seen
 
 	warned error // why the program keeps its variables, as last reported; nil after a successful read
 }
@@ -122,20 +121,20 @@ func (f *follower) follow(w *prefixWatch) error {
 		case <-w.ctx.Done():
 		}
 
-		variables, err := f.readWhenQuiet(w)
+		env, err := f.readWhenQuiet(w)
 		switch {
 		case w.ctx.Err() != nil:
 			return context.Cause(w.ctx)
 		case err == nil:
 			if f.warned != nil {
-				f.app.Cautionf("%s follows its keys again", f.program)
+				f.app.Cautionf("%s follows its keys again", f.argv[0])
 			}
 			f.warned = nil
 			select {
 			case <-f.updates: // outdated now
 			default:
 			}
-			f.updates <- variables
+			f.updates <- env
 			continue
 		case transient.Is(err): // the watch need not have noticed the outage, and then reports no end of it
 			chans.Signal(w.activity)
@@ -148,13 +147,13 @@ func (f *follower) follow(w *prefixWatch) error {
 
 // readWhenQuiet reads the variables once the keys are quiet. It starts over if they change during the read, which may
 // then have seen a part of a load.
-func (f *follower) readWhenQuiet(w *prefixWatch) ([]client.Item, error) {
+func (f *follower) readWhenQuiet(w *prefixWatch) (environment, error) {
 	deadline := time.Now().Add(maxRestartDelay)
 	for {
 		awaitQuiet(w.ctx, w.activity, deadline)
-		variables, err := f.read(w.ctx, w.client)
+		env, err := f.read(w.ctx, w.client)
 		if len(w.activity) == 0 || w.ctx.Err() != nil || !time.Now().Before(deadline) {
-			return variables, err
+			return env, err
 		}
 	}
 }
@@ -164,7 +163,7 @@ func (f *follower) warn(err error) {
 	isRepeated := f.warned != nil && (f.warned.Error() == err.Error() || transient.Is(f.warned) && transient.Is(err))
 	f.warned = err
 	if !isRepeated {
-		f.app.Warnf("%s keeps running with its variables: %s", f.program,
+		f.app.Warnf("%s keeps running with its variables: %s", f.argv[0],
 			term.Visible(app.UserMessage(app.WithoutAdvice(err))))
 	}
 }

@@ -1,0 +1,79 @@
+package environ
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/client/internal/lease"
+	"dht/events"
+)
+
+// maxConfiguration bounds the keys and values of a configuration, which is held in memory.
+const maxConfiguration = 16 << 20
+
+// maxRefusals bounds the keys that one error names. With more, the prefix is probably not that of a configuration.
+const maxRefusals = 50
+
+// Config is the settings of one program: the keys below a prefix, and their values.
+type Config struct {
+	Prefix  string
+	Allowed []string      // variables that may be set although they load code
+	Items   []client.Item // their keys lack the prefix
+	size    int           // the bytes of their keys and values
+}
+
+// RegisterAllow adds the flag that sets [Config.Allowed].
+func RegisterAllow(cmd *cobra.Command, allowed *[]string) {
+	cmd.Flags().StringSliceVar(allowed, "allow", nil, "accept the variables `NAMES` although they can load code")
+}
+
+// Add adds an item whose key begins with the prefix. It skips a lock, which is no setting.
+func (c *Config) Add(item client.Item) error {
+	if lease.IsLock(item.Value, item.Expires) {
+		return nil
+	}
+
+	name := item.Key[len(c.Prefix):]
+	if len(name) == 0 {
+		return fmt.Errorf("%wthe key %q has no name after the prefix: shorten --prefix, or rename the key",
+			app.ErrUsage, item.Key)
+	}
+
+	c.size += len(item.Key) + len(item.Value)
+	if c.size > maxConfiguration {
+		return fmt.Errorf("%w: the keys and values exceed %d MiB: select fewer with --prefix",
+			events.ErrTooLarge, maxConfiguration>>20)
+	}
+	c.Items = append(c.Items, client.Item{Key: bytes.Clone(name), Value: bytes.Clone(item.Value)})
+	return nil
+}
+
+// Check returns an error that names all items that may not be environment variables.
+func (c *Config) Check() error {
+	var refusals []string
+	for _, item := range c.Items {
+		key := c.Prefix + string(item.Key)
+		if bytes.HasPrefix(item.Key, []byte("/")) { // the prefix lacks its slash, so one message covers all keys
+			return fmt.Errorf("%wkey %q: %q is not a variable name: use --prefix %q",
+				app.ErrUsage, key, item.Key, c.Prefix+"/")
+		}
+		if err := Check(string(item.Key), string(item.Value), c.Allowed); err != nil {
+			refusals = append(refusals, fmt.Sprintf("key %q: %v", key, err))
+		}
+	}
+	if len(refusals) == 0 {
+		return nil
+	}
+
+	slices.Sort(refusals)
+	if more := len(refusals) - maxRefusals; more > 0 {
+		refusals = append(refusals[:maxRefusals], "and "+app.Plural(more, "more key"))
+	}
+	return fmt.Errorf("%w%s", app.ErrUsage, strings.Join(refusals, "; "))
+}

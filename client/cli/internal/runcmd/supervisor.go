@@ -1,0 +1,252 @@
+package runcmd
+
+import (
+	"fmt"
+	"os/exec"
+	"runtime"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/google/uuid"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/guard"
+	"dht/client/cli/internal/proc"
+	"dht/events"
+	"dht/events/util/prose"
+	"dht/events/util/uptime"
+)
+
+const (
+	// retryDelay is the pause before the program gets the same new variables again.
+	retryDelay = 2 * time.Second
+	// reminderInterval is how often the supervisor repeats that the program has old variables.
+	reminderInterval = time.Hour
+)
+
+// supervisor runs one instance of a program at a time. An instance is the program and its descendants. A [guard.Guard]
+// stops it if this process is killed.
+type supervisor struct {
+	app     *app.App
+	argv    []string
+	clock   uptime.Clock
+	signals *signals
+	updates <-chan environment
+
+	latest   environment // from the keys
+	fallback *fallback
+	guard    *guard.Guard
+	job      *proc.Job
+}
+
+// outcome is why the supervisor has stopped waiting for an instance.
+type outcome int
+
+const (
+	exited     outcome = iota // the program has exited by itself
+	changed                   // the program needs other variables
+	terminated                // this process has got SIGTERM
+)
+
+// run starts the program with first, and restarts it for each update that changes its variables. It returns the exit
+// status of the last instance.
+func (s *supervisor) run(first environment) (status int, err error) {
+	s.guard, err = guard.Start(s.clock)
+	if err != nil {
+		return 0, fmt.Errorf("start the process that guards %s: %w", s.argv[0], err)
+	}
+	defer s.guard.Close()
+
+	s.latest = first
+	s.fallback = newFallback(first.variables)
+	for starts := 1; !s.signals.isInterrupted(); starts++ {
+		if err := s.start(s.fallback.start()); err != nil {
+			if !s.fallback.fail() {
+				return 0, err
+			}
+			s.prepareRetry(app.UserMessage(err))
+			continue
+		}
+
+		began := time.Now()
+		why, status := s.wait()
+		s.fallback.ran(time.Since(began))
+
+		switch {
+		case why == changed:
+			s.stop(false)
+			s.takeUpdate() // the keys may have changed again during the stop
+		case why == terminated:
+			s.stop(true)
+			return <-s.job.Exited, nil
+		case isFailure(status) && !s.signals.interrupted && s.fallback.fail():
+			s.stop(false)
+			s.prepareRetry(fmt.Sprintf("%s has exited with status %d", s.argv[0], status))
+		default:
+			s.finish(status, starts > 1)
+			return status, nil
+		}
+	}
+	return 0, events.ErrInterrupted
+}
+
+// start starts an instance.
+func (s *supervisor) start(variables []string) (err error) {
+	// The variable is unique to this instance, so it identifies the descendants that have lost their parent.
+	marker := "DHT_RUN_ID=" + uuid.NewString()
+	cmd := exec.Command(s.argv[0], s.argv[1:]...)
+	cmd.Env = append(slices.Clip(variables), marker)
+	cmd.Stdin = s.app.In
+	cmd.Stdout = s.app.Out.Output()
+	cmd.Stderr = s.app.Err.Output()
+
+	// The guard must know the marker first, because this process may be killed just after the start.
+	tree := proc.NewTree(marker)
+	s.guard.Protect(tree)
+	s.job, err = proc.StartJob(cmd, tree)
+	if err != nil {
+		return app.StartError(s.argv[0], err)
+	}
+	s.guard.Protect(tree)
+	return nil
+}
+
+// wait passes signals on to the program until the instance must end. status is set if the program has exited.
+func (s *supervisor) wait() (_ outcome, status int) {
+	reminders := time.NewTicker(reminderInterval)
+	defer reminders.Stop()
+	s.warnOfOldVariables()
+
+	for {
+		select {
+		case status = <-s.job.Exited:
+			return exited, status
+
+		case sig := <-s.signals.all:
+			s.signals.noteForwarded(sig)
+			// On Windows, SIGTERM means that the console is closing, of which the program is notified too.
+			if sig == syscall.SIGTERM && runtime.GOOS != "windows" {
+				return terminated, 0
+			}
+			// Record the descendants, so that they are still found after their parents have exited.
+			s.job.Tree.Track()
+			s.job.Signal(sig)
+
+		case e := <-s.updates:
+			if hasExited := len(s.job.Exited) > 0; hasExited {
+				s.adopt(e)
+			} else if s.needsRestart(e) {
+				return changed, 0
+			}
+
+		case <-reminders.C:
+			s.warnOfOldVariables()
+		}
+	}
+}
+
+// needsRestart adopts an update, and reports whether the running program must be restarted for it.
+func (s *supervisor) needsRestart(e environment) bool {
+	hadOldVariables := s.fallback.isActive()
+	if !s.adopt(e) {
+		return false
+	}
+
+	switch names := changedNames(s.fallback.running, e.variables); {
+	case len(names) > 0 && s.signals.interrupted:
+		s.app.Warnf("%s keeps running with its variables, because it was asked to exit", s.argv[0])
+	case len(names) > 0:
+		s.app.Cautionf("restarting %s for %s", s.argv[0], prose.List(names))
+		return true
+	case hadOldVariables:
+		s.app.Cautionf("%s has the values of its keys again", s.argv[0])
+	}
+	return false
+}
+
+// adopt records an update, and reports whether it changes the variables that the program should have.
+func (s *supervisor) adopt(e environment) bool {
+	if names := e.ignoredSince(s.latest); len(names) > 0 {
+		s.app.Warnf("%s does not get the change of %s, because the environment has a value that wins; "+
+			"to use the cluster's, pass --override", s.argv[0], prose.List(names))
+	}
+	s.latest = e
+	return s.fallback.want(e.variables)
+}
+
+// takeUpdate adopts an update if one is waiting.
+func (s *supervisor) takeUpdate() {
+	select {
+	case e := <-s.updates:
+		s.adopt(e)
+	default:
+	}
+}
+
+// prepareRetry reports a failed trial. If the same variables are tried again, it waits for retryDelay, or until the
+// keys change or a signal asks to exit.
+func (s *supervisor) prepareRetry(failure string) {
+	if s.fallback.isActive() {
+		s.app.Warnf("%s; going back to the variables that last worked", failure)
+		s.takeUpdate()
+		return
+	}
+
+	s.app.Warnf("%s; trying once more in %v", failure, retryDelay)
+	for delay := time.After(retryDelay); !s.signals.isInterrupted(); {
+		select {
+		case <-delay:
+			return
+		case sig := <-s.signals.all:
+			s.signals.noteMissed(sig)
+		case e := <-s.updates:
+			if s.adopt(e) {
+				return
+			}
+		}
+	}
+}
+
+func (s *supervisor) warnOfOldVariables() {
+	if s.fallback.isActive() {
+		s.app.Warnf("%s runs with the old values of %s, secrets included, because it failed with the new ones; "+
+			"correct the keys, or restart dht run to try them again", s.argv[0], prose.List(s.fallback.withheld()))
+	}
+}
+
+// finish ends the last instance, whose program has exited by itself.
+func (s *supervisor) finish(status int, wasRestarted bool) {
+	// Such a program may have started a daemon on purpose. A status above 128 means that a signal has killed it.
+	var daemons []int
+	if !s.signals.interrupted && status <= 128 {
+		daemons = s.job.Tree.SpareDaemons()
+	}
+	s.stop(true)
+
+	if len(daemons) > 0 {
+		s.app.Warnf("%s has detached itself as %s, and so follows no changes of its keys; "+
+			"use its option to stay in the foreground", s.argv[0], guard.DescribeProcesses(daemons))
+	}
+	if status != 0 && wasRestarted && !s.signals.interrupted {
+		s.app.Warnf("%s has exited with status %d, and is not started again", s.argv[0], status)
+	}
+}
+
+// stop stops what is left of the instance. Unless it is the last, it waits for the processes that cannot be killed,
+// such as those of another user, or until a signal asks to exit.
+func (s *supervisor) stop(isLast bool) {
+	tree := s.job.Tree
+	survivors := s.guard.StopGracefully(s.clock, tree)
+	if len(survivors) > 0 {
+		s.app.Warnf("cannot stop %s; %s is not started again before that", guard.DescribeProcesses(survivors), s.argv[0])
+	}
+	for len(survivors) > 0 && !isLast && !s.signals.isInterrupted() {
+		survivors = guard.AwaitExit(s.clock, tree, s.clock.Elapsed()+time.Second)
+	}
+
+	// Close waits for the program, which may be among the survivors.
+	if len(survivors) == 0 || isLast {
+		s.job.Close()
+	}
+}

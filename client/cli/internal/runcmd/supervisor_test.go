@@ -1,0 +1,51 @@
+package runcmd
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/proc"
+	"dht/client/cli/internal/term"
+)
+
+// The warning is repeated every hour, until the keys have the old values again. That needs no restart.
+func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := []string{"PASSWORD=old", "PORT=1"}
+		f := newFallback(old)
+		f.start()
+		f.want([]string{"PASSWORD=new", "PORT=1"})
+		for range maxTrials {
+			f.start()
+			f.fail()
+		}
+		f.start()
+
+		var stderr strings.Builder
+		exit := make(chan int)
+		updates := make(chan environment)
+		s := &supervisor{
+			app:      &app.App{Err: term.New(&stderr)},
+			argv:     []string{"blog"},
+			signals:  &signals{},
+			updates:  updates,
+			fallback: f,
+			job:      &proc.Job{Exited: exit},
+		}
+		go func() {
+			time.Sleep(150 * time.Minute) // virtual time
+			updates <- environment{variables: old}
+			time.Sleep(2 * time.Hour)
+			exit <- 0
+		}()
+
+		why, _ := s.wait()
+		reminders := strings.Count(stderr.String(), "blog runs with the old values of PASSWORD, secrets included")
+		if why != exited || reminders != 3 || !strings.HasSuffix(stderr.String(), "has the values of its keys again\n") {
+			t.Errorf("got outcome %d and %d reminders, want an exit and 3:\n%s", why, reminders, &stderr)
+		}
+	})
+}
