@@ -80,7 +80,7 @@ func TestParse_Refuses(t *testing.T) {
 		"name = \"x\"\nName = \"y\"\nepoch = 1" + node:                                               `x.toml:2: config: unknown key "Name"`,
 		"name = \"x\"\nepoch = 1" + node + "Bus = \"127.0.0.1:2\"":                                   `x.toml:7: config: unknown key "Bus"`,
 		"\xff\xfen\x00":                                                                                                   "x.toml:1:1: config: expected '=' after key",
-		"name = \"Z\xfcrich\"":                                                                                            `x.toml:1: it is not UTF-8, but perhaps windows-1252, in which it reads "Zürich": save it as UTF-8`,
+		"name = \"Z\xfcrich\"":                                                                                            `x.toml:1: it is not UTF-8, but perhaps windows-1252, in which it has "ü": save it as UTF-8`,
 		"name = 1\nepoch = 1" + node:                                                                                      "x.toml:1:8: config: name is a string, in quotes",
 		"name = \"x\"\nepoch = 1.5" + node:                                                                                "x.toml:2:9: config: epoch is a whole number, at least 1",
 		"name = \"x\"\nepoch = -1" + node:                                                                                 "x.toml:2:9: config: epoch is a whole number, at least 1",

@@ -44,15 +44,15 @@ func TestRead_INI(t *testing.T) {
 		"a = Room #5\n":    "!bad request: line 1: # may begin a comment",
 		"a = x \\\ny\n":    `!bad request: line 1: \ may continue`,
 		"a = \"x\n":        "!bad request: line 1: the quote is not closed",
-		"[a\nb = 1\n":      "!bad request: line 1: [a is not the header",
+		"[a\nb = 1\n":      "!bad request: line 1: this line is not the header",
 	})
 	checkReads(t, client.ReadOptions{Format: "ini"}, map[string]string{"[db]\na = 1": "!bad request: line 2: .* --flatten"})
 }
 
 func TestRead_TOMLAndINIAreNotEnv(t *testing.T) {
 	checkReads(t, client.ReadOptions{}, map[string]string{
-		"[db]\nhost = \"h\"\n":   "!bad request: line 1: [db] begins a section: pass --format toml",
-		"# c\n[db]\nhost = h\n":  "!bad request: line 2: [db] begins a section: pass --format ini",
+		"[db]\nhost = \"h\"\n":   "!bad request: line 1: this line begins a section: pass --format toml",
+		"# c\n[db]\nhost = h\n":  "!bad request: line 2: this line begins a section: pass --format ini",
 		"[[db]]\nhost = 1\n":     "!bad request: line 1: .* --format toml",
 		"; note\nhost=h\n":       "!bad request: line 1: .* --format ini",
 		"a = 1\nb = 5 ; min\n":   "!bad request: line 2: .* --format ini",
@@ -90,7 +90,7 @@ func TestRead_ListsUseColumnNames(t *testing.T) {
 		"- {name: a, value: 1, note: x}\n- {name: b, value: 2, note: y}":    "a=1 b=2 ?skipped the field note",
 		`{"name":"a","value":1}`:                                            "name=a value=1",
 
-		`[{"name":"a","value":1,"ttl":"soon"}]`:                         `!bad request: line 1: invalid ttl "soon"`,
+		`[{"name":"a","value":1,"ttl":"soon"}]`:                         `!bad request: line 1: invalid ttl: write`,
 		`[{"id":1,"name":"a","value":1},{"id":2,"name":"a","value":2}]`: "!bad request: line 1: .* --key id ",
 	})
 }

@@ -57,7 +57,7 @@ func TestRead_Flatten(t *testing.T) {
 		`{"a/b":1,"a":{"b":2}}`:   `!bad request: line 1: two values would be stored under "a/b"`,
 		`{"a":{"b":1,"b":2}}`:     `!bad request: line 1: "b" appears twice`,
 		"a:\n  b: 1\n  b: 2\n":    `!bad request: line 3: "b" appears twice`,
-		"a: 1\nb: !Ref x\n":       "!bad request: line 2: the YAML tag !Ref is not supported",
+		"a: 1\nb: !Ref x\n":       "!bad request: line 2: this YAML tag is not supported",
 		"a: 1\nb: 2\n\tc: 3\n":    "!bad request: line .*: invalid YAML: .* not tabs",
 		"a:\n  b:\u00a01\n":       "!bad request: line 2: found a no-break space",
 		"a:\u00a01\nb: 2\n":       "!bad request: line .*: invalid YAML: .* a no-break space",
@@ -91,7 +91,7 @@ func TestRead_Env(t *testing.T) {
 		"set -a\nA=1\n":                                                      "A=1 ?skipped line 1, which is not NAME=VALUE",
 		"# nothing\n":                                                        "",
 		"A=1\nB='open\n":                                                     "!bad request: line 2: the quote is not closed",
-		"a = 1\n[db]\na = 2\n":                                               "!bad request: line 2: [db] begins a section",
+		"a = 1\n[db]\na = 2\n":                                               "!bad request: line 2: this line begins a section",
 	})
 }
 
@@ -107,10 +107,10 @@ func TestRead_Columns(t *testing.T) {
 
 		"key,note,value\na,x\n":            "!bad request: line 2: the row has a key and no value",
 		"key,value,KEY\na,1,b\n":           "!bad request: line 1: two columns have the same name",
-		"key,value,ttl\na,1,soon\n":        `!bad request: line 2: invalid ttl "soon"`,
-		"key,value,ttl\na,1,0\n":           `!bad request: line 2: invalid ttl "0"`,
-		"key;value;ttl\na;1;3.600\n":       `!bad request: line 2: invalid ttl "3.600"`,
-		"key,value,ttl\na,1,1798000000\n":  "!bad request: line 2: ttl 1798000000 looks like an expiry time",
+		"key,value,ttl\na,1,soon\n":        `!bad request: line 2: invalid ttl: write`,
+		"key,value,ttl\na,1,0\n":           `!bad request: line 2: invalid ttl: write`,
+		"key;value;ttl\na;1;3.600\n":       `!bad request: line 2: invalid ttl: write`,
+		"key,value,ttl\na,1,1798000000\n":  "!bad request: line 2: the ttl looks like an expiry time",
 		"key,value\na,\"1\r\n2\"\nb,1,2\n": "a=1\r\n2 !bad request: line 4: ",
 	})
 	checkReads(t, client.ReadOptions{Key: "id"}, map[string]string{

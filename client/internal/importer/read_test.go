@@ -41,7 +41,7 @@ func TestReadItems_ForeignFormats(t *testing.T) {
 		`[{"a":"1"},]`:                     "a=1 !bad request: line 1: trailing comma before ]: remove it",
 		`[{"a":"1"} {"b":"2"}]`:            "a=1 !bad request: line 1: a comma is missing before this object",
 		"[{\"a\":\"1\"},\n":                "a=1 !bad request: line 2: the file ends within its array: ] is missing",
-		`[1, 2]`:                           `!bad request: line 1: expected an object in the array, found "1"`,
+		`[1, 2]`:                           `!bad request: line 1: expected an object in the array, found a digit`,
 		`[["a","1"]]`:                      `!bad request: line 1: expected an object in the array, found "["`,
 		"{\"a\":\"1\"},\n{\"b\":\"2\"},\n": "a=1 !bad request: line 1: comma between objects",
 
@@ -53,9 +53,9 @@ func TestReadItems_ForeignFormats(t *testing.T) {
 		`{"a":"1"} {"b":"2"} {"a":"3"}`:                                        "a=1 b=2 a=3",
 
 		// Times.
-		`{"key":"a","value":"b","expires":1798000000}`: "!bad request: line 1: .* 1798000000 looks like seconds: write 1798000000000",
+		`{"key":"a","value":"b","expires":1798000000}`: "!bad request: line 1: .* number looks like seconds: append 000",
 
-		`{"key":"a","value":"b","expires":1798000000000000}`:                                                  "!bad request: line 1: .* 1798000000000000 looks like a smaller unit",
+		`{"key":"a","value":"b","expires":1798000000000000}`:                                                  "!bad request: line 1: .* number looks like a smaller unit",
 		`{"key":"a","value":"b","expires":1798000000000000,"version":"01a202b6-40f4-7000-af03-6a614a4431ec"}`: "a=b",
 
 		// Nested objects.
@@ -78,15 +78,15 @@ func TestReadItems_ForeignFormats(t *testing.T) {
 		"Prices of May\n\nkey, value\na, \"1\"\n":          "a=1",
 		"sep=;\nkey;value;\na;1;\n;;\n":                    "a=1",
 		"```\nkey,value\na,1\n```\n":                       "a=1",
-		"key,value\na,1,2\n":                               `!bad request: line 2: "2" is beyond the last column`,
+		"key,value\na,1,2\n":                               `!bad request: line 2: cell 3 is beyond the last column`,
 		"key,value\na\n":                                   "!bad request: line 2: the row has a key and no value",
 		"key,value\na,\"1\nb,2\n":                          "!bad request: line 2: a quote is not closed",
-		"key,value\nZ\xfcrich,1\n":                         "!bad request: line 2: it is not UTF-8, .* \"Zürich\"",
+		"key,value\nZ\xfcrich,1\n":                         "!bad request: line 2: it is not UTF-8, .* \"ü\"",
 		"key,value,note\na,1,x\n":                          "a=1",
-		"name,city\nAnn,Rome\n":                            "!bad request: line 1: .* the columns name, city; .*; --key name ",
+		"name,city\nAnn,Rome\n":                            "!bad request: line 1: .* lacks the columns key and value; --key name ",
 		"key,value\n" + strings.Repeat("x", 1025) + ",1\n": "!bad request: line 2: a key is 1 to 1024 bytes long, this one 1025",
 
-		"Schl\xfcssel;Wert\n1;2\n":                "!bad request: line 1: it is not UTF-8, .* \"Schlüssel\"",
+		"Schl\xfcssel;Wert\n1;2\n":                "!bad request: line 1: it is not UTF-8, .* \"ü\"",
 		"| key | value |\n|---|---|\n| a | 1 |\n": "!bad request: line 1: ",
 
 		// Other texts.
@@ -129,7 +129,7 @@ func TestReadObjects_Table(t *testing.T) {
 	for text, want := range map[string]string{
 		"name;city;born\nAnn;Rome;0042\nBob;\"a \"\"b\"\"\"\n": `Ann={"name":"Ann","city":"Rome","born":"0042"} ` +
 			`Bob={"name":"Bob","city":"a \"b\"","born":""}`,
-		"id,city\n1,Rome\n":         `!bad request: line 1: no column is called "name"; there are id, city`,
+		"id,city\n1,Rome\n":         `!bad request: line 1: no column in this line is called "name"`,
 		"name,city,name\na,b,c\n":   "!bad request: line 1: two columns have the same name",
 		`[{"name":"Ann","born":5}]`: `Ann={"name":"Ann","born":5}`,
 	} {

@@ -44,7 +44,7 @@ func TestRead_RedisCollections(t *testing.T) {
 		entry("hash", `{"a":{}}`):     refused + "is an object",
 		entry("zset", `["a",1]`):      refused + "not a pair",
 		entry("zset", `[[1,2]]`):      refused + "not a string",
-		entry("zset", `[[null,"a"]]`): refused + "the score null",
+		entry("zset", `[[null,"a"]]`): refused + "a score is not a number",
 
 		entry("set", `["`+strings.Repeat("x", collection.MaxSize)+`"]`): refused + "at most 256 KiB",
 	})

@@ -30,6 +30,7 @@ type EnvLine struct {
 // A value in single quotes is literal. In double quotes \n, \r, \t, \", \\, \$ and \` are escapes. Quoted values may
 // span lines. A quote inside a quoted value may be escaped as in a shell, or as in python-dotenv: 'it\'s'. Other
 // quoting is an error. Variables are not expanded. After an error, the last line returned is the one that caused it.
+// The error does not quote that line, which may hold a password.
 func ParseEnv(text string) (lines []EnvLine, err error) {
 	assignment := regexp.MustCompile(EnvAssignment)
 	// A line that is no assignment is an error if it seems meant as one: it has an =, or looks like "name: value".
@@ -56,7 +57,7 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 			l.HasReference = err == nil && values.hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
 			number += strings.Count(strings.TrimSuffix(rest[:len(rest)-len(next)], "\n"), "\n")
 		case malformed.MatchString(l.Value):
-			err = fmt.Errorf("%q is not NAME=VALUE", l.Value)
+			err = errors.New("the line is not NAME=VALUE")
 			// Name any character that only looks like an ASCII one, since it may be the cause.
 			if meant := FirstMeant(line); meant != "" {
 				err = fmt.Errorf("%w: %s", err, meant)

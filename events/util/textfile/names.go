@@ -12,19 +12,20 @@ import (
 )
 
 // CheckUTF8 returns an error and the number of the first invalid line if text is not UTF-8. If the text could be
-// windows-1252, the error shows a word in that encoding, so that the user can confirm it.
+// windows-1252, the error shows one character in that encoding, so that the user can confirm it. It shows no more,
+// because the word may be a password.
 func CheckUTF8(text []byte) (line int, err error) {
 	if utf8.Valid(text) {
 		return 0, nil
 	}
 	line = 1 + bytes.Count(text[:firstWrong(text)], []byte("\n"))
-	if word := onWindows(text); word != "" {
-		return line, fmt.Errorf("it is not UTF-8, but perhaps windows-1252, in which it reads %q", word)
+	if character := onWindows(text); character != "" {
+		return line, fmt.Errorf("it is not UTF-8, but perhaps windows-1252, in which it has %q", character)
 	}
 	return line, errors.New("it is not UTF-8")
 }
 
-// onWindows decodes the word around the first invalid byte as windows-1252. It returns "" if the result has control or
+// onWindows decodes the first invalid byte as windows-1252. It returns "" if the word around it has control or
 // undefined characters, which make that encoding implausible.
 func onWindows(text []byte) string {
 	// Find the word around the first invalid byte.
@@ -40,10 +41,10 @@ func onWindows(text []byte) string {
 	if err != nil || bytes.ContainsFunc(read, unicode.IsControl) || bytes.ContainsRune(read, utf8.RuneError) {
 		return ""
 	}
-	return string(read)
+	return string(charmap.Windows1252.DecodeByte(text[at]))
 }
 
-// wordAround is the most bytes that are shown on each side of an invalid byte.
+// wordAround is the most bytes that are examined on each side of an invalid byte.
 const wordAround = 20
 
 // firstWrong returns the index of the first byte that is not valid UTF-8, or len(text).

@@ -106,7 +106,7 @@ var forms = map[string]struct {
 		return encoded(out.String(), err)
 	}, ""},
 	"windows-1252": {func(text string) string { return encoded(charmap.Windows1252.NewEncoder().String(text)) },
-		`not UTF-8, but perhaps windows-1252, in which it reads "Zürich`},
+		`not UTF-8, but perhaps windows-1252, in which it has "ü"`},
 	"no-break space": {func(text string) string { return text }, "found a no-break space, expected a plain one"},
 	"curly quotes":   {func(text string) string { return text }, `found “, expected "`},
 }
