@@ -51,7 +51,7 @@ func TestRead_ErrorsHideValues(t *testing.T) {
 		_, message, _ := strings.Cut(got, "!")
 		namesLine := strings.Contains(message, fmt.Sprintf("line %d: ", test.line))
 		if !namesLine || strings.Contains(message, "Q") || strings.Contains(message, "7391") {
-			t.Errorf("%s %q: got %q, want an error in line %d without the secret", test.format, test.text, got, test.line)
+			t.Errorf("%s %q: got %q, want line %d and no secret", test.format, test.text, got, test.line)
 		}
 	}
 }

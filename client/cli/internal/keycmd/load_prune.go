@@ -1,6 +1,7 @@
 package keycmd
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -73,18 +74,53 @@ func (s *listing) without(has func(key string) bool) []events.KeyInfo {
 	return slices.DeleteFunc(slices.Clone(s.keys), func(k events.KeyInfo) bool { return has(string(k.Key)) })
 }
 
+// isFlat reports whether the input that has been read describes only the keys directly below --into, as a .env file
+// does. The folders there belong to other files: for dht run, shop/prod/ is a layer of its own above shop/.
+func (l *loader) isFlat() bool { return l.kind == "file" && !l.isTree && !l.read.Flatten }
+
+// sparedFolder returns the folder below --into that has a listed key, if the input is flat. Otherwise it returns nil.
+func (l *loader) sparedFolder(key []byte) []byte {
+	slash := bytes.IndexByte(key[len(l.into):], '/')
+	if slash < 0 || !l.isFlat() {
+		return nil
+	}
+	return key[:len(l.into)+slash+1]
+}
+
+// isPrunable reports whether --prune deletes a listed key that the input lacks.
+func (l *loader) isPrunable(k events.KeyInfo) bool {
+	// A key with a TTL, such as a lock, belongs to a running program.
+	return k.Expires == 0 && l.sparedFolder(k.Key) == nil
+}
+
 // selectPrunable returns those of others that --prune deletes. It notes that the rest stay.
 func (l *loader) selectPrunable(others []events.KeyInfo) (prunable []events.KeyInfo) {
-	prunes := l.prune && l.checkPrunable() == nil
+	if l.checkPrunable() != nil {
+		return nil
+	}
+
 	for _, k := range others {
-		// A key with a TTL, such as a lock, belongs to a running program.
-		if prunes && k.Expires == 0 {
+		switch folder := l.sparedFolder(k.Key); {
+		case folder != nil:
+			l.update.spare(folder)
+		case l.prune && l.isPrunable(k):
 			prunable = append(prunable, k)
-		} else if prunes || !l.prune {
+		default:
 			l.update.keep(k.Key)
 		}
 	}
 	return prunable
+}
+
+// spare notes that the load leaves a folder alone.
+func (u *loadUpdate) spare(folder []byte) {
+	switch name := term.Legible(folder); {
+	case slices.Contains(u.Folders, name):
+	case len(u.Folders) < maxNamedOthers:
+		u.Folders = append(u.Folders, name)
+	default:
+		u.hasMoreFolders = true
+	}
 }
 
 // keep notes that a key stays although the input lacks it.
@@ -96,14 +132,19 @@ func (u *loadUpdate) keep(key []byte) {
 	}
 }
 
-// previewPrune notes what a load would do with the keys that the input lacks.
-func (l *loader) previewPrune(ctx context.Context, c *client.Client, has func(key string) bool) error {
+// previewPrune notes what a load of keys would do with the keys that the input lacks.
+func (l *loader) previewPrune(ctx context.Context, c *client.Client, keys [][]byte, has func(key string) bool) error {
 	before, err := l.list(ctx, c)
 	if err != nil {
 		return err
 	}
-	for _, k := range l.selectPrunable(before.without(has)) {
+
+	doomed := l.selectPrunable(before.without(has))
+	for _, k := range doomed {
 		l.update.Pruned = append(l.update.Pruned, term.Legible(k.Key))
+	}
+	if folder := l.extraFolder(keys, &before, doomed); folder != nil {
+		l.warn(l.describeExtraFolder(folder))
 	}
 	return nil
 }
@@ -117,17 +158,25 @@ func (l *loader) handleOthers(ctx context.Context, a *app.App, c *client.Client,
 	}
 
 	if mustAsk {
-		var names []string
-		for _, k := range keys[:min(len(keys), maxNamedOthers)] {
-			names = append(names, term.Legible(k.Key))
-		}
-		question := fmt.Sprintf("delete %s for good, beginning with %s? [y/N] ", app.Plural(len(keys), "key"),
-			strings.Join(names, ", "))
-		if err := a.ConfirmOrRefuse(ctx, question, "nothing was deleted"); err != nil {
+		if err := a.ConfirmOrRefuse(ctx, pruneQuestion(keys, true), "nothing was deleted"); err != nil {
 			return err
 		}
 	}
 	return l.deleteUnchanged(ctx, c, keys)
+}
+
+// pruneQuestion asks whether to delete keys. isFinal means that the cluster keeps no history.
+func pruneQuestion(keys []events.KeyInfo, isFinal bool) string {
+	var names []string
+	for _, k := range keys[:min(len(keys), maxNamedOthers)] {
+		names = append(names, term.Legible(k.Key))
+	}
+
+	what := app.Plural(len(keys), "key")
+	if isFinal {
+		what += " for good"
+	}
+	return fmt.Sprintf("delete %s, beginning with %s? [y/N] ", what, strings.Join(names, ", "))
 }
 
 // deleteUnchanged deletes the keys that still have their listed versions.

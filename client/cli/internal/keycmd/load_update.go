@@ -8,9 +8,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/term"
 	"dht/events"
 )
 
@@ -21,11 +23,20 @@ import (
 type loadUpdate struct {
 	NotWritten int      `json:"not_written,omitempty"` // loaded keys that had their value already
 	Pruned     []string `json:"pruned,omitempty"`
-	Others     []string `json:"others,omitempty"` // the first few keys that the input lacks, and that stay
-	Undo       string   `json:"undo,omitempty"`   // the command that reverts the load
+	Others     []string `json:"others,omitempty"`  // the first few keys that the input lacks, and that stay
+	Folders    []string `json:"folders,omitempty"` // the first few folders that a flat input leaves alone
+	Changed    []string `json:"changed,omitempty"` // the first few keys that had another value or expiry time
+	Added      []string `json:"added,omitempty"`   // the first few new keys, unless the prefix was empty
+	Undo       string   `json:"undo,omitempty"`    // the command that reverts the load
 
-	hasMoreOthers bool
+	hasMoreOthers  bool
+	hasMoreFolders bool
+	hasMoreWrites  bool // Changed or Added is incomplete
+	needsAdmin     bool // this login may not run Undo
 }
+
+// maxNamedChanges is how many changed, deleted and added keys a load names.
+const maxNamedChanges = 10
 
 // maxListed limits the listing of a load without --prune, so that adding a few keys to a large prefix stays quick.
 const maxListed = 10_000
@@ -52,10 +63,15 @@ func (l *loader) list(ctx context.Context, c *client.Client) (listing, error) {
 
 // mayHave reports whether key may exist. That is so for a key outside the prefix too; see [loader.destination].
 func (s *listing) mayHave(key []byte) bool {
-	_, isListed := slices.BinarySearchFunc(s.keys, key, func(k events.KeyInfo, key []byte) int {
+	return hasKey(s.keys, key) || !s.isComplete || !bytes.HasPrefix(key, s.prefix)
+}
+
+// hasKey reports whether key is among keys, which are in order.
+func hasKey(keys []events.KeyInfo, key []byte) bool {
+	_, found := slices.BinarySearchFunc(keys, key, func(k events.KeyInfo, key []byte) int {
 		return bytes.Compare(k.Key, key)
 	})
-	return isListed || !s.isComplete || !bytes.HasPrefix(key, s.prefix)
+	return found
 }
 
 // updatePrefix stores the items that differ from the cluster's, handles the keys that the input lacks, and reports the
@@ -81,21 +97,63 @@ func (l *loader) updatePrefix(ctx context.Context, a *app.App, c *client.Client,
 		l.warn(fmt.Sprintf("cannot tell which keys below %q the %s lacks: %v", l.into, l.kind, app.OneLine(err)))
 	}
 
-	filter := changeFilter{client: c, before: &before, isSkipped: map[string]bool{}}
+	if l.prune {
+		ahead, err := readAhead(in.items, maxLookahead)
+		defer ahead.stop()
+		if err == nil {
+			err = l.approvePrune(ctx, a, ahead, &before, mustAsk)
+		}
+		if err != nil {
+			return reportLoad(a, l, client.Loaded{}, err)
+		}
+		in.items = ahead.all
+		mustAsk = mustAsk && !ahead.isWhole
+	}
+
+	loaded, err := l.applyUpdate(ctx, a, c, in, &before, mustAsk)
+	return reportLoad(a, l, loaded, err)
+}
+
+// applyUpdate does the writes of [loader.updatePrefix], and records them in l.update.
+func (l *loader) applyUpdate(ctx context.Context, a *app.App, c *client.Client, in input, before *listing,
+	mustAsk bool) (client.Loaded, error) {
+	filter := changeFilter{client: c, before: before, isSkipped: map[string]bool{}}
 	loaded, err := l.store(ctx, a, c, filter.changed(ctx, in))
 	// A key that is not written still counts as loaded.
 	l.update.NotWritten = filter.unchanged
 	loaded.Keys += filter.unchanged
 	loaded.Again += filter.repeated
 
+	// After an error, it is unknown which of the puts have succeeded.
+	if err == nil {
+		l.update.Changed = filter.replaced
+		l.update.Added = filter.added
+		l.update.hasMoreWrites = filter.hasMore
+	}
 	if err == nil && !l.isNarrowed() {
 		err = l.handleOthers(ctx, a, c, before.without(filter.has), mustAsk)
 	}
+
+	// New keys alone can be a mistake too, if the prefix is that of another program.
+	wasInUse := filter.overwrites || len(before.keys) > 0
 	hasWritten := loaded.Keys > filter.unchanged
-	if filter.overwrites && hasWritten || len(l.update.Pruned) > 0 {
+	if wasInUse && hasWritten || len(l.update.Pruned) > 0 {
 		l.update.Undo = l.undoCommand(ctx, a, c, filter.expiring)
 	}
-	return reportLoad(a, l, loaded, err)
+	if l.update.Undo != "" && !a.Quiet && !a.JSON {
+		l.update.needsAdmin = !mayUndo(ctx, c)
+	}
+	return loaded, err
+}
+
+// mayUndo reports whether the login may read history, which an undo needs. If in doubt, it returns true.
+func mayUndo(ctx context.Context, c *client.Client) bool {
+	// A refusal comes at once, whereas a checkpoint may wait for slow nodes.
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+
+	_, err := c.Checkpoint(ctx)
+	return !errors.Is(err, events.ErrPermission)
 }
 
 // undoCommand returns the command that reverts this load, or "" if history cannot. expiring is set if the load has
@@ -108,15 +166,15 @@ func (l *loader) undoCommand(ctx context.Context, a *app.App, c *client.Client, 
 	return undoSearchCommand(a, "", expiring, id)
 }
 
-// describeUpdate prints the keys that were deleted, those that stay, and how to undo the load.
+// describeUpdate prints the keys that have changed, those that stay, and how to undo the load.
 func (l *loader) describeUpdate(a *app.App) {
 	u := &l.update
-	for _, key := range u.Pruned {
-		if l.dryRun {
+	if l.dryRun {
+		for _, key := range u.Pruned {
 			a.Notef("would delete %s", key)
-		} else if len(u.Pruned) <= maxNamedOthers {
-			a.Notef("deleted %s", key)
 		}
+	} else {
+		u.describeChanges(a)
 	}
 
 	if len(u.Others) > 0 {
@@ -131,8 +189,37 @@ func (l *loader) describeUpdate(a *app.App) {
 		}
 		a.Notef("%s", text)
 	}
-	if u.Undo != "" {
+	if len(u.Folders) > 0 {
+		text := strings.Join(u.Folders, ", ")
+		if u.hasMoreFolders {
+			text += " and more"
+		}
+		a.Notef("left alone, because no key in the file has a slash: %s", text)
+	}
+
+	if u.needsAdmin {
+		a.Notef("to undo, an admin can run: %s", u.Undo)
+	} else if u.Undo != "" {
 		a.Notef("to undo: %s", u.Undo)
+	}
+}
+
+// describeChanges names the first keys that the load has changed. Those that have lost a value come first.
+func (u *loadUpdate) describeChanges(a *app.App) {
+	var lines []string
+	add := func(verb string, keys []string) {
+		for _, key := range keys {
+			lines = append(lines, verb+" "+key)
+		}
+	}
+	add("deleted", u.Pruned)
+	add("added", u.Added)
+
+	for _, line := range lines[:min(len(lines), maxNamedChanges)] {
+		a.Notef("%s", line)
+	}
+	if len(lines) > maxNamedChanges || u.hasMoreWrites {
+		a.Notef("further changes are not shown")
 	}
 }
 
@@ -147,6 +234,26 @@ type changeFilter struct {
 	repeated   int             // skipped items whose key has occurred again
 	overwrites bool            // an item may replace a value
 	expiring   bool            // an item replaces a value with a TTL
+
+	replaced, added []string // the first few keys that get another value, and that are new
+	hasMore         bool     // one of those lists is incomplete
+}
+
+// note adds the key of an item that is about to be written to names, which is f.replaced or f.added.
+func (f *changeFilter) note(names *[]string, item client.Item) {
+	hasExpired := item.Expires != 0 && item.Expires <= time.Now().UnixMilli() // so it is not stored
+	isFirstLoad := names == &f.added && len(f.before.keys) == 0
+	if hasExpired || isFirstLoad {
+		return
+	}
+
+	switch name := term.Legible(item.Key); {
+	case slices.Contains(f.replaced, name), slices.Contains(f.added, name):
+	case len(*names) < maxNamedChanges:
+		*names = append(*names, name)
+	default:
+		f.hasMore = true
+	}
 }
 
 // has reports whether the input has a key of the listing.
@@ -212,17 +319,19 @@ func (f *changeFilter) filter(ctx context.Context, batch []client.Item) []client
 			keys = append(keys, item.Key)
 		}
 	}
-	if len(keys) == 0 {
-		return batch
+	var current []client.Each
+	if len(keys) > 0 {
+		current = f.client.GetMany(ctx, keys, client.Level(events.LevelQuorum))
 	}
 
-	current := f.client.GetMany(ctx, keys, client.Level(events.LevelQuorum))
 	changed := batch[:0]
 	for _, item := range batch {
 		isSkipped := false
 		if f.before.mayHave(item.Key) {
 			isSkipped = f.skips(item, &current[0])
 			current = current[1:]
+		} else {
+			f.note(&f.added, item)
 		}
 		if !isSkipped {
 			changed = append(changed, item)
@@ -243,11 +352,17 @@ func (f *changeFilter) skips(item client.Item, current *client.Each) bool {
 	isEqual := current.Err == nil && bytes.Equal(current.Value, item.Value) && current.Expires == item.Expires
 	skips := isEqual && !isRepeated
 	f.isSkipped[string(item.Key)] = skips
-	if skips {
+	switch {
+	case skips:
 		f.unchanged++
-	} else if !errors.Is(current.Err, events.ErrNotFound) {
+	case errors.Is(current.Err, events.ErrNotFound):
+		f.note(&f.added, item)
+	default:
 		f.overwrites = true
 		f.expiring = f.expiring || current.Expires != 0
+		if !isEqual {
+			f.note(&f.replaced, item)
+		}
 	}
 	return skips
 }
