@@ -212,6 +212,7 @@ func (u *loadUpdate) describeChanges(a *app.App) {
 			lines = append(lines, verb+" "+key)
 		}
 	}
+	add("changed", u.Changed)
 	add("deleted", u.Pruned)
 	add("added", u.Added)
 
