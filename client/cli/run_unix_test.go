@@ -167,6 +167,9 @@ func TestRun_ProgramStopsItsWorkers(t *testing.T) {
 			c.await("log", "start 2\n")
 			_ = r.cmd.Process.Signal(syscall.SIGTERM)
 			r.wantExit(test.status, "start 1\nterm\nfinished\nstart 2\nterm\nfinished\n")
+			if got := c.file("stderr"); strings.Contains(got, "with exec") != (name == "script that remains") {
+				t.Errorf("stderr is %q; only a script that remains should be advised to use exec", got)
+			}
 		})
 	}
 }
@@ -248,6 +251,7 @@ func TestRun_NoRestartAfterASignal(t *testing.T) {
 	c.await("log", "term\n")
 	_ = r.cmd.Process.Signal(syscall.SIGTERM)
 	r.wantExit(130, "start 1\nterm\n")
+	c.await("stderr", "because sh had not stopped within 10s")
 }
 
 // TestManual_ShareConfiguration runs the guide as pasted, with its long-running commands in the background.

@@ -24,8 +24,8 @@ func (t *Tree) TerminateRoots() bool {
 	return false
 }
 
-// TerminateRest is like Kill.
-func (t *Tree) TerminateRest() { t.Kill() }
+// TerminateRest is like TerminateRoots.
+func (t *Tree) TerminateRest() bool { return t.TerminateRoots() }
 
 // NoteParentDeath does nothing.
 func (*Tree) NoteParentDeath() {}

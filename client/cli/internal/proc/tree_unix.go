@@ -167,7 +167,7 @@ func (t *Tree) TerminateRoots() bool {
 }
 
 // TerminateRest is like TerminateRoots for all processes.
-func (t *Tree) TerminateRest() { t.terminateOnce(t.scan()) }
+func (t *Tree) TerminateRest() bool { return t.terminateOnce(t.scan()) }
 
 func (t *Tree) terminateOnce(processes []processInfo) (signaled bool) {
 	for _, p := range processes {

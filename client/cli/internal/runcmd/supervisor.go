@@ -237,7 +237,17 @@ func (s *supervisor) finish(status int, wasRestarted bool) {
 // such as those of another user, or until a signal asks to exit.
 func (s *supervisor) stop(isLast bool) {
 	tree := s.job.Tree
-	survivors := s.guard.StopGracefully(s.clock, tree)
+	result := s.guard.StopGracefully(s.clock, tree)
+	if result.Late {
+		s.app.Warnf("%s had not stopped its child processes after %v, so they got SIGTERM; "+
+			"if it is a script, start the server with exec", s.argv[0], guard.TerminateAllAfter)
+	}
+	if len(result.Killed) > 0 {
+		s.app.Warnf("sent SIGKILL to %s, because %s had not stopped within %v",
+			guard.DescribeProcesses(result.Killed), s.argv[0], guard.KillAfter)
+	}
+
+	survivors := result.Survivors
 	if len(survivors) > 0 {
 		s.app.Warnf("cannot stop %s; %s is not started again before that", guard.DescribeProcesses(survivors), s.argv[0])
 	}
