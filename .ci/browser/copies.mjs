@@ -71,7 +71,7 @@ async function mapChange(screen, cluster) {
 
 // verdict checks the view with mac down: the keys stay on a phone's first screen, and advice takes a click.
 async function verdict(screen) {
-  await screen.shows('#verdict', 'All keys are available. If linux or android fails, none will be.')
+  await screen.shows('#verdict', 'All keys are available. If linux or android fails, the cluster becomes unavailable.')
   await screen.page.setViewportSize({ width: 390, height: 664 })
   const bottom = await screen.page.evaluate(() => document.querySelector('#browse-list li').getBoundingClientRect().bottom + scrollY)
   assert.ok(bottom <= 664, `the first key ends at ${bottom}`)

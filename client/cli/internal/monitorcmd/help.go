@@ -8,7 +8,7 @@ const statusHelp = `Show the state of each node, and any problems.
   SHARE             its share of all keys (the share expected from the rules)
   READ/S, WRITE/S   requests per second; each is counted at one owner only
   P50, P99          latency within the node, from request to answer
-  LINKS             working connections to other nodes and NATS servers
+  LINKS             other nodes and external NATS servers that it reaches
 
 Rates and latencies cover the time since each node started, or the period given
 with --over. A wide terminal shows more columns, and --json has all fields.
