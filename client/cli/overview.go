@@ -14,7 +14,7 @@ var overview = [...]struct {
 }{
 	{"Try it on this machine:", []string{"demo", "up", "put", "get", "explain"}},
 	{"Set up your machines:", []string{"init", "service", "invite", "join"}},
-	{"Keys:", []string{"ui", "shell", "keys", "delete", "watch", "undo", "history", "restore", "dump", "load"}},
+	{"Keys:", []string{"ui", "keys", "delete", "watch", "undo", "history", "dump", "load", "run", "lock"}},
 	{"Cluster:", []string{"status", "doctor", "monitor", "node", "apply", "drain", "users"}},
 }
 
