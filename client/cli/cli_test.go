@@ -61,6 +61,8 @@ func TestScripts(t *testing.T) {
 			"during":      during,
 			"waitfor":     waitFor,
 			"cert":        writeCertificate,
+			"ca":          writeCA,
+			"issue":       issueCertificate,
 			"request":     natsRequest,
 			"needs":       needsPrograms,
 		},

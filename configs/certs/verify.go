@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"dht/events/util/chans"
@@ -60,6 +61,12 @@ func (f *Files) verifyPeer(chain [][]byte, _ [][]*x509.Certificate) error {
 		return err
 	}
 	return f.admit(c)
+}
+
+// IsNode reports whether chain begins with a certificate that was issued for a node of any cluster. It does not verify
+// the chain.
+func IsNode(chain []*x509.Certificate) bool {
+	return len(chain) > 0 && slices.Contains(chain[0].DNSNames, anyNode)
 }
 
 // verifyChain checks that the CA has signed a node's certificate, and that the certificate has not expired at now.

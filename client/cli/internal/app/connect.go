@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/doctor"
+	"dht/client/internal/transport"
 	"dht/configs"
 	"dht/events"
 	"dht/events/util/dial"
@@ -102,6 +103,9 @@ func (g *Flags) connect(ctx context.Context, c *configs.Config, o client.Options
 		return connectAny(ctx, Dialable(c), o)
 	}
 	conn, err := g.connectBus(ctx, c, o)
+	if len(c.NATS) > 0 && transport.IsTLSFailure(err) { // err names the cause, and dht doctor knows no more
+		return conn, err
+	}
 	return conn, g.adviseUnreachable(err)
 }
 

@@ -71,7 +71,8 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 		return serveStore(ctx, w.Serve, ready)
 	}
 
-	conn, err := client.DialContext(ctx, client.Options{Servers: w.Respond.Servers, NATS: app.Credentials()})
+	credentials := append(app.Credentials(), app.ClientCertificate(false))
+	conn, err := client.DialContext(ctx, client.Options{Servers: w.Respond.Servers, NATS: credentials})
 	if err != nil {
 		return err
 	}

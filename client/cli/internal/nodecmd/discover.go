@@ -2,6 +2,7 @@ package nodecmd
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -13,7 +14,9 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/internal/transport"
 	"dht/configs"
+	"dht/configs/certs"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/placement"
@@ -33,9 +36,10 @@ type discoveredCluster struct {
 // discover finds the cluster on the NATS server. Without --prefix it tries the default prefix. If no node answers
 // there, it learns the prefix from the nodes' heartbeats.
 func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
-	conn, err := client.DialContext(ctx, client.Options{Servers: []string{j.server}, NATS: app.Credentials()})
-	if errors.Is(err, nats.ErrTLS) {
-		return r, credentialsRequiredError(j.server)
+	credentials := append(app.Credentials(), app.ClientCertificate(false))
+	conn, err := client.DialContext(ctx, client.Options{Servers: []string{j.server}, NATS: credentials})
+	if transport.IsTLSFailure(err) {
+		return r, handshakeError(j.server, err)
 	} else if err != nil {
 		return r, err
 	}
@@ -62,6 +66,16 @@ func credentialsRequiredError(server string) error {
 		"run dht invite NODE, or dht init CLUSTER NODE=HOST to create this node's files; "+
 		"for external NATS servers, set NATS_CA",
 		events.ErrConfig, client.Addresses(server))
+}
+
+// handshakeError explains a failed TLS handshake with server. The result does not wrap err, because the server is not
+// unreachable, and waiting for it would not help.
+func handshakeError(server string, err error) error {
+	untrusted, ok := errors.AsType[*tls.CertificateVerificationError](err)
+	if ok && certs.IsNode(untrusted.UnverifiedCertificates) {
+		return credentialsRequiredError(server)
+	}
+	return fmt.Errorf("%w: %s", events.ErrConfig, app.UserMessage(err))
 }
 
 // heartbeatWait is how long discoverPrefixes listens. It is longer than a node's heartbeat interval.

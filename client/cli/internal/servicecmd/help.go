@@ -12,9 +12,9 @@ const serviceExample = `  dht service install
 const installHelp = `Install this machine's node as a service, and start it.
 
 The service uses this program, cluster file and data directory, wherever they
-are now. It gets DHT_DNS, DHT_INSECURE and the paths of NATS credentials from
-your environment, but no password. Installing again replaces the service, and
-keeps the --redis address of the node's last run.
+are now. It gets DHT_DNS, DHT_INSECURE and the paths of NATS credentials and
+certificates from your environment, but no password. Installing again replaces
+the service, and keeps the --redis address of the node's last run.
 
 The command waits until the node has reached a peer. If the node is running in
 a terminal, the service takes over when you stop it there.`

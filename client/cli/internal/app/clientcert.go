@@ -1,0 +1,130 @@
+package app
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/configs"
+	"dht/configs/certs"
+)
+
+// ClientCertificate returns a NATS option that presents the certificate in NATS_CERT and NATS_KEY to an external server
+// that requests one. Unlike [nats.ClientCert], it does not switch TLS on, and reads the files only on such a request.
+// It must follow any option that sets a TLS configuration.
+//
+// A node's own server requests a certificate too, but accepts only those of nodes, so it gets none. external means that
+// the servers are known to be external, even if they use the certificate of a node.
+func ClientCertificate(external bool) nats.Option {
+	certFile, keyFile := os.Getenv("NATS_CERT"), os.Getenv("NATS_KEY")
+
+	return func(o *nats.Options) error {
+		unset := certFile == "" && keyFile == ""
+		if unset || !ownTLSConfig(o) {
+			return nil
+		}
+
+		// The request does not identify the server, so note its kind when its certificate is verified, which comes
+		// first. Concurrent handshakes can share the note, because the servers of one bus are all of the same kind.
+		var isNode atomic.Bool
+		verify := o.TLSConfig.VerifyConnection
+		o.TLSConfig.VerifyConnection = func(state tls.ConnectionState) error {
+			isNode.Store(!external && certs.IsNode(state.PeerCertificates))
+			if verify == nil {
+				return nil
+			}
+			return verify(state)
+		}
+
+		o.TLSConfig.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			if isNode.Load() {
+				return &tls.Certificate{}, nil
+			}
+			return certificateFor(request, certFile, keyFile)
+		}
+		return nil
+	}
+}
+
+// ownTLSConfig gives o a TLS configuration that nothing else uses. It returns false if that would switch TLS on.
+func ownTLSConfig(o *nats.Options) bool {
+	if o.TLSConfig != nil {
+		o.TLSConfig = o.TLSConfig.Clone()
+		return true
+	}
+
+	// Over WebSocket, the NATS library uses TLS whenever it has a configuration.
+	if slices.ContainsFunc(o.Servers, func(url string) bool { return strings.HasPrefix(url, "ws://") }) {
+		return false
+	}
+	o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
+	o.ReconnectJitterTLS = o.ReconnectJitter // or the mere configuration would delay reconnects without TLS
+	return true
+}
+
+// certificateFor loads the client certificate, and checks it against the server's request. The server would check it
+// too, but with TLS 1.3 it does so after the handshake, and its reason can be lost when it closes the connection.
+func certificateFor(request *tls.CertificateRequestInfo, certFile, keyFile string) (*tls.Certificate, error) {
+	pair, err := loadKeyPair(certFile, keyFile)
+	if err != nil {
+		return nil, fmt.Errorf("the server requests a client certificate: %w", err)
+	}
+
+	if expiry := pair.Leaf.NotAfter; time.Now().After(expiry) {
+		return nil, fmt.Errorf("NATS_CERT: %s expired on %s; renew it", certFile, expiry.Local().Format(time.DateTime))
+	}
+	if err := request.SupportsCertificate(&pair); err != nil {
+		return nil, fmt.Errorf("NATS_CERT: the server does not accept %s, issued by %q: %w; "+
+			"use a certificate from a CA that the server trusts", certFile, pair.Leaf.Issuer, err)
+	}
+	return &pair, nil
+}
+
+// loadKeyPair is like [tls.LoadX509KeyPair], but limits the size of the files, and names the variable to correct.
+func loadKeyPair(certFile, keyFile string) (none tls.Certificate, _ error) {
+	switch {
+	case certFile == "":
+		return none, errors.New("NATS_KEY is set, but NATS_CERT is not; set both")
+	case keyFile == "":
+		return none, errors.New("NATS_CERT is set, but NATS_KEY is not; set both")
+	}
+
+	cert, err := configs.ReadText(certFile)
+	if err != nil {
+		return none, fmt.Errorf("NATS_CERT: %w; correct NATS_CERT", err)
+	}
+	key, err := configs.ReadText(keyFile)
+	if err != nil {
+		return none, fmt.Errorf("NATS_KEY: %w; correct NATS_KEY", err)
+	}
+
+	pair, err := tls.X509KeyPair(cert, key)
+	if err != nil {
+		return none, fmt.Errorf("%s and %s are not a PEM certificate and its key: %w; correct NATS_CERT and NATS_KEY",
+			certFile, keyFile, err)
+	}
+	return pair, nil
+}
+
+// describeAlert is the part of [describeCause] for a TLS alert that the server has sent.
+func describeAlert(alert error) string {
+	// The type of a received alert is not exported, so its text identifies it.
+	switch reason := strings.TrimPrefix(alert.Error(), "tls: "); reason {
+	case "certificate required":
+		return "the server requires a client certificate: set NATS_CERT and NATS_KEY"
+	case "handshake failure": // also how TLS 1.2 reports a missing certificate
+		return "the server reports a handshake failure: if it requires a client certificate, set NATS_CERT and NATS_KEY"
+	case "bad certificate", "expired certificate", "revoked certificate", "unknown certificate",
+		"unknown certificate authority", "unsupported certificate":
+		return "the server rejected the client certificate (" + reason + "): " +
+			"for an external NATS server, check NATS_CERT and NATS_KEY"
+	}
+	return ""
+}
