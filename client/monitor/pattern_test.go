@@ -48,6 +48,32 @@ func TestNewFilter(t *testing.T) {
 	}
 }
 
+func TestFilter_NodeAndNeverMatches(t *testing.T) {
+	for pattern, want := range map[string]struct {
+		node  string
+		never bool
+	}{
+		"":                       {},
+		"dht.any.put":            {},
+		"dht.event.>":            {},
+		"dht.event.*.merge":      {},
+		"dht.node.pi.get":        {node: "pi"},
+		"dht.event.pi.>":         {node: "pi"},
+		"dht.event.pi.get":       {node: "pi", never: true},
+		"dht.event.put":          {never: true},
+		"dht.event.*":            {never: true},
+		"dht.event.pi.put.color": {never: true},
+	} {
+		f, err := monitor.NewFilter(events.NewSubjects(""), pattern)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if advice := f.NeverMatches(); f.Node() != want.node || (advice != "") != want.never {
+			t.Errorf("%q: got node %q and advice %q, want %+v", pattern, f.Node(), advice, want)
+		}
+	}
+}
+
 func includesHeartbeats(subject string) bool {
 	return strings.Contains(subject, "beat") || subject == "dht.>"
 }

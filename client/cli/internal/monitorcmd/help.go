@@ -48,7 +48,8 @@ const monitorHelp = `Show live requests with each node's answer, until interrupt
 
 There is one line for each request, with its latency, and one for each event on
 a node. SUBJECT is a NATS subject pattern that selects requests and events; by
-default all are shown.
+default all are shown. On a narrow screen, a line drops its size, its latency
+and then its time, to keep the answers.
 
 Nodes never wait for a monitor. Messages that it cannot show in time are
 skipped and counted. The command needs the bus, so it does not work with --tcp.`
