@@ -18,10 +18,10 @@ async function cards(screen) {
   await screen.card('mac', /127\.0\.0\.1:\d+.*B free/)
 }
 
-// firstScreen checks that the nodes, the keys, a large editor and the outcome are visible without scrolling.
+// firstScreen checks that the nodes, the keys, a large editor, the outcome and the live activity need no scrolling.
 async function firstScreen(screen) {
   await screen.page.setViewportSize({ width: 1280, height: 800 })
-  for (const seen of ['#link', '.card', '#browse-list', '#put', '#explain', '#outcome']) {
+  for (const seen of ['#link', '.card', '#browse-list', '#put', '#explain', '#outcome', '#tail-empty']) {
     const { y, height } = await screen.page.locator(seen).first().boundingBox()
     assert.ok(y + Math.min(height, 16) <= 800, `${seen} begins at ${y}`)
   }

@@ -80,7 +80,7 @@ async function takeTop(browser) {
 }
 
 async function takeWebUI(browser, cluster) {
-  const screen = await Screen.open(browser, `${cluster.pages.linux}#key=config/heating`, { viewport: { width: 1280, height: 900 } })
+  const screen = await Screen.open(browser, `${cluster.pages.linux}#key=config/heating`, { viewport: { width: 1280, height: 800 } })
   await screen.shows('#browse-list [aria-current=true]', 'heating')
   await screen.edits(sample[1][1])
   await screen.shows('#tail li:nth-child(12)', /./)

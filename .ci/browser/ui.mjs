@@ -79,6 +79,7 @@ async function edits(screen, machine, value) {
 
   await machine.run('put', `notes/${value}`, '1')
   await screen.shows('#tail li', `notes/${value}`)
+  assert.doesNotMatch(await page.textContent('#tail'), /only nodes may subscribe/)
   await machine.run('put', 'notes/a', 'theirs')
   await screen.shows('#stale', 'changed since you opened it')
 }
@@ -86,6 +87,7 @@ async function edits(screen, machine, value) {
 async function undoes(screen, machine) {
   await machine.run('delete', '--prefix', 'notes/', '--yes')
   await screen.page.click('#tab-recent')
+  await screen.shows('#recent-list h3', 'Notable changes')
   await screen.page.click('#recent-list li:has-text("dht delete") > button')
   await screen.page.click('#restore-confirm')
   await screen.shows('#restore-body', 'Restored 2 keys')

@@ -9,8 +9,8 @@ import (
 )
 
 // Line is one item of a monitor's output: a request with the answers of the nodes (Op is set), another event at a node
-// (Event is set), a loss (Lost is set), or a note about the monitor, such as a reconnect (only Time and Detail are
-// set).
+// (Event is set), a loss (Lost is set), or a note about the monitor, such as a reconnect (only Time, Detail and
+// perhaps Caveat are set).
 type Line struct {
 	Time    time.Time // when the monitor saw the request or event
 	Subject string    // empty for a request that came over TCP
@@ -25,6 +25,7 @@ type Line struct {
 	Took    time.Duration // from the request to its last answer; at least the longest Took of Answers
 	Detail  string        // an event's detail, a decoding error, or the cause of a loss
 	Lost    int64         // number of messages or lines lost
+	Caveat  bool          // the note describes how the monitor works, and reports nothing that has happened
 }
 
 // Answer is one node's report of how it has handled a request.

@@ -116,8 +116,11 @@ func (w *watcher) subscribe(ctx context.Context) error {
 		// In a cluster with users, only nodes may subscribe to requests. The monitor can do without them, because each
 		// answer says by which route its request has come.
 		w.correlator.RequestsRefused()
-		w.queue(Line{Time: time.Now(), Detail: "a request appears once it is answered, because " +
-			"only nodes may subscribe to requests"})
+		w.queue(Line{
+			Time:   time.Now(),
+			Detail: "a request appears once it is answered, because only nodes may subscribe to requests",
+			Caveat: true,
+		})
 		err = client.Subscribed(ctx, w.conn, required...)
 	}
 	if errors.Is(err, events.ErrRefused) { // after other errors, a server may still become reachable

@@ -181,6 +181,10 @@ func (h *broadcaster) poll(ctx context.Context, again <-chan struct{}) {
 func (h *broadcaster) tail(ctx context.Context, again chan<- struct{}) {
 	for ctx.Err() == nil {
 		err := h.watch(ctx, func(l monitor.Line) error {
+			if l.Caveat { // it is no activity, and would be the first line in every cluster with users
+				return nil
+			}
+
 			h.whileViewed(ctx, func() { h.show(l) })
 			// Poll at once, so that the status shows the change. One pending signal is enough.
 			if comesOrGoes(l) {
