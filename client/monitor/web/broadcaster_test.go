@@ -52,3 +52,37 @@ func TestBroadcaster_WaitingIsBounded(t *testing.T) {
 		t.Errorf("%d bytes are still queued without viewers", h.waiting.Load())
 	}
 }
+
+// A note on the monitor's permissions is no activity. Other notes are.
+func TestBroadcaster_OmitsCaveats(t *testing.T) {
+	t.Parallel()
+	watched := make(chan struct{})
+	h := &broadcaster{
+		fetchStatus: func(context.Context, pollState) (Status, pollState) { return Status{}, pollState{} },
+		watch: func(ctx context.Context, show func(monitor.Line) error) error {
+			_ = show(monitor.Line{Detail: "only nodes may subscribe", Caveat: true})
+			_ = show(monitor.Line{Detail: "disconnected"})
+			close(watched)
+			<-ctx.Done()
+			return nil
+		},
+		done:    make(chan struct{}),
+		viewers: map[*viewer]struct{}{},
+	}
+	defer h.close()
+
+	v, err := h.join(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer h.leave(v)
+	<-watched
+
+	var out strings.Builder
+	if err := v.write(&out, nil, h.release); err != nil {
+		t.Fatal(err)
+	}
+	if got := out.String(); strings.Contains(got, "only nodes") || !strings.Contains(got, "disconnected") {
+		t.Errorf("got %q, want only the note about the connection", got)
+	}
+}
