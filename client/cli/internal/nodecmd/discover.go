@@ -19,6 +19,7 @@ import (
 	"dht/configs/certs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/util/sleep"
 	"dht/nodes/placement"
 )
 
@@ -58,6 +59,27 @@ func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) 
 		return r, fmt.Errorf("%w: several clusters share the NATS server: pass --prefix %s", events.ErrConfig,
 			strings.Join(prefixes, ", or "))
 	}
+}
+
+const (
+	// firstJoinWait is how long a new node waits for its cluster. A Procfile starts all its lines at once, and foreman
+	// stops them all if one exits.
+	firstJoinWait    = 30 * time.Second
+	discoverInterval = 250 * time.Millisecond
+)
+
+// awaitCluster repeats [joiner.discover] while the cluster is unreachable, as err says, for up to firstJoinWait.
+func (j *joiner) awaitCluster(ctx context.Context, err error) (r discoveredCluster, _ error) {
+	j.log.Info(fmt.Sprintf("waiting up to %v for the cluster", firstJoinWait), "server", client.Addresses(j.server))
+
+	deadline := time.Now().Add(firstJoinWait)
+	for errors.Is(err, events.ErrUnreachable) && time.Now().Before(deadline) {
+		if sleep.For(ctx, discoverInterval) != nil {
+			return r, events.ErrInterrupted
+		}
+		r, err = j.discover(ctx)
+	}
+	return r, err
 }
 
 // credentialsRequiredError explains how to join a cluster that requires certificates or a login.

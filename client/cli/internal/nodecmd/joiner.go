@@ -87,6 +87,11 @@ func (j *joiner) prepare(ctx context.Context, opts *host.Options, name, data str
 
 	// Tolerate an unreachable cluster for now: a node that has joined before can start without it.
 	found, discoverErr := j.discover(ctx)
+	if errors.Is(discoverErr, events.ErrUnreachable) {
+		if saved, err := configs.FindKept(name, data); saved == "" && err == nil {
+			found, discoverErr = j.awaitCluster(ctx, discoverErr)
+		}
+	}
 	if discoverErr != nil && !errors.Is(discoverErr, events.ErrUnreachable) {
 		return discoverErr
 	}

@@ -7,13 +7,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 )
 
 // Command is like [Shell], but runs a command without shell syntax by exec, so that it replaces the shell process. Such
 // a command must be a program, not a builtin of the shell.
 func Command(ctx context.Context, command string) *exec.Cmd {
-	if simpleCommand.MatchString(command) {
+	if simpleCommand.MatchString(command) && !strings.HasPrefix(command, "exec ") {
 		command = "exec " + command
 	}
 	return Shell(ctx, command)
