@@ -3,7 +3,10 @@ package host
 import (
 	"context"
 	"fmt"
+	"path/filepath"
+	"slices"
 
+	"dht/configs"
 	"dht/events"
 	"dht/events/util/shellword"
 	"dht/nodes/placement"
@@ -50,6 +53,26 @@ func (n *Node) loadMaps(file *placement.Map, recorded []*placement.Map) (m *plac
 			"to change the map", "dht apply "+shellword.Path(n.config.File))
 	}
 	return m, known[1:], nil
+}
+
+// editedRulesAdvice says how to put an edit of the cluster file into effect while the node refuses to start with it.
+func editedRulesAdvice(c *configs.Config) string {
+	const keysMove = "The keys then move to their new owners"
+	isExposed := func(n configs.Node) bool { return len(n.Exposed()) > 0 }
+
+	// A higher epoch changes the map without a vote, which is safe only if all nodes start from the same file.
+	switch {
+	case c.File == configs.Default:
+		return fmt.Sprintf("to use the new rules, set epoch = %d in configs/three.toml, build dht again, and start "+
+			"all nodes. %s", c.Epoch+1, keysMove)
+	case !slices.ContainsFunc(c.Nodes, isExposed) && len(c.NATS) == 0:
+		return fmt.Sprintf("to use the new rules, stop all nodes, set epoch = %d in that file, and start them again. %s",
+			c.Epoch+1, keysMove)
+	}
+
+	edited := shellword.Path(filepath.Join(filepath.Dir(c.File), "new.toml"))
+	return fmt.Sprintf("to use the new rules, copy that file to %s, undo the edit in the original, start the node, "+
+		"and run: dht apply %[1]s", edited)
 }
 
 // lacksMap reports whether the store is new, and should start under the recorded map instead of that of the file.
