@@ -1,8 +1,12 @@
 package placement
 
 import (
+	"fmt"
+	"math"
 	"slices"
 	"strings"
+
+	"github.com/zeebo/xxh3"
 
 	"dht/events"
 )
@@ -45,11 +49,20 @@ func (m *Map) Judge(index int, key []byte) Verdict {
 	if index < 0 { // it is not in the map
 		return v
 	}
-	if rule := &m.nodes[index].rule; !rule.IsOtherwise() && !rule.claims(&d) {
+
+	switch rule := &m.nodes[index].rule; {
+	case !rule.IsOtherwise() && !rule.claims(&d):
 		v.Reason = rule.refusal(&d)
+	case rule.IsOtherwise() && slices.ContainsFunc(owners, m.isTaker): // the order of the map has not decided
+		v.Reason = outscored
 	}
 	return v
 }
+
+// outscored is the reason why an "otherwise" node does not own a key that another such node owns.
+const outscored = "its score for the key is lower"
+
+func (m *Map) isTaker(index int) bool { return m.nodes[index].rule.IsOtherwise() }
 
 // comeFirst returns the reason why a node whose rule would accept a key does not own it.
 func comeFirst(owners []string) string {
@@ -81,7 +94,8 @@ type Explanation struct {
 // Explain describes how the map places key.
 func (m *Map) Explain(key []byte) Explanation {
 	d := digests{key: key, hashInput: m.hashInput(key)}
-	e := Explanation{Copies: m.copies, Hashes: map[Hash]string{}, Owners: m.Names(m.owners(&d, []int{}))}
+	owners := m.owners(&d, []int{})
+	e := Explanation{Copies: m.copies, Hashes: map[Hash]string{}, Owners: m.Names(owners)}
 	if m.hashTags {
 		e.Tag = Tag(key)
 	}
@@ -99,6 +113,14 @@ func (m *Map) Explain(key []byte) Explanation {
 			Claims: rule.claims(&d) || takesRest,
 			Why:    rule.why(&d, claimed),
 		})
+	}
+
+	// The scores matter only if "otherwise" nodes compete for the key.
+	if len(m.takers) > 1 && slices.ContainsFunc(owners, m.isTaker) {
+		for _, i := range m.takers {
+			score := float64(m.nodes[i].score(xxh3.Hash(d.hashInput))) / math.MaxUint64
+			e.Trials[i].Why += fmt.Sprintf("; score %.4f", score)
+		}
 	}
 	return e
 }
