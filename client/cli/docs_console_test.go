@@ -18,11 +18,11 @@ import (
 )
 
 // TestManual_Console runs the console blocks of each page on fresh nodes of dht up, and compares the output with the
-// page, except for numbers, IDs and bars.
+// page, except for numbers, IDs and bars. An ellipsis stands for any text, or alone for any lines.
 func TestManual_Console(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
-	needs.Programs(t, "curl", "redis-cli")
+	needs.Programs(t, "curl", "redis-cli", "pkill")
 	total := 0
 	for _, page := range pages(t) {
 		commands := commandsOf(strings.Join(blocks(t, repository(t, page), "console"), ""))
@@ -84,6 +84,7 @@ type reader struct {
 	upOut   string         // the output of up until it was ready
 	rest    sync.WaitGroup // drains the later output of up
 	cluster transcript     // the command that started the cluster
+	history []string       // the commands so far
 }
 
 func newReader(t *testing.T) *reader {
@@ -105,7 +106,7 @@ func newReader(t *testing.T) *reader {
 	root := repository(t, ".")
 	must(os.Mkdir(filepath.Join(dir, ".ci"), 0o700))
 	must(os.WriteFile(filepath.Join(dir, ".ci", "run"), []byte("#!/bin/sh\nexec '"+root+"/.ci/run' \"$@\"\n"), 0o700))
-	must(os.Symlink(repository(t, "Procfile"), filepath.Join(dir, "Procfile")))
+	must(os.WriteFile(filepath.Join(dir, "Procfile"), []byte(contents(t, repository(t, "Procfile"))), 0o600))
 	config, ports := clusterFiles(t, dir)
 	r := &reader{t: t, dir: dir, ports: ports, env: append(os.Environ(),
 		"PATH="+bin+string(os.PathListSeparator)+os.Getenv("PATH"),
@@ -160,15 +161,63 @@ func (r *reader) command(line string) *exec.Cmd {
 
 func (r *reader) run(line, want string) {
 	r.t.Helper()
-	if isUp(line) {
+	switch {
+	case isUp(line):
 		r.start(transcript{line, want})
 		return
+	case strings.HasPrefix(line, "dht monitor dht."):
+		r.monitor(line, want)
+		return
+	case strings.HasPrefix(line, "pkill "):
+		r.kill(line)
+		return
 	}
+
+	r.history = append(r.history, line)
 	out, err := r.command(line).CombinedOutput()
 	if err != nil && !strings.Contains(string(out), "dht: ") {
 		r.t.Errorf("$ %s: %v", line, err)
 	}
 	r.compare(line, string(out), want)
+}
+
+// monitor runs a monitor of a subject such as dht.put, and repeats the reader's last put until it shows want.
+func (r *reader) monitor(line, want string) {
+	r.t.Helper()
+	cmd := r.command("exec " + line + " > monitor.log")
+	if err := cmd.Start(); err != nil {
+		r.t.Fatal(err)
+	}
+	defer func() { _ = cmd.Process.Signal(syscall.SIGTERM); _ = cmd.Wait() }()
+
+	request := ""
+	for _, earlier := range r.history {
+		if strings.HasPrefix(earlier, "dht "+strings.TrimPrefix(line, "dht monitor dht.")+" ") {
+			request = earlier
+		}
+	}
+
+	needs.Eventually(r.t, func() error {
+		if err := r.command(request).Run(); err != nil {
+			return fmt.Errorf("$ %s: %w", request, err)
+		}
+		if got, _ := os.ReadFile(filepath.Join(r.dir, "monitor.log")); !matches(string(got), "…\n"+want+"…") {
+			return fmt.Errorf("$ %s prints\n%s\nthe manual shows\n%s", line, got, want)
+		}
+		return nil
+	})
+}
+
+// kill runs a pkill command, and waits until the process is gone. It spares the nodes of other tests.
+func (r *reader) kill(line string) {
+	r.t.Helper()
+	line += fmt.Sprint(" -P ", r.up.Process.Pid)
+	if out, err := r.command(line).CombinedOutput(); err != nil {
+		r.t.Fatalf("$ %s: %v: %s", line, err, out)
+	}
+	needs.Until(r.t, "the process exits", func() bool {
+		return r.command(strings.Replace(line, "pkill", "pgrep", 1)).Run() != nil
+	})
 }
 
 // start replaces any running cluster with the one that c starts, and waits until it prints that it is ready.
@@ -217,25 +266,31 @@ var (
 	undoCommand = regexp.MustCompile(`(dht|go run \.) undo [0-9a-f]{10}`)
 )
 
-// compare checks a command's output against the manual, line by line.
+// compare checks a command's output against the manual.
 func (r *reader) compare(line, got, want string) {
 	r.t.Helper()
-	normal := func(s string) []string {
-		s = undoCommand.ReplaceAllString(s, "dht undo ID")
-		s = blanks.ReplaceAllString(varying.ReplaceAllString(s, "#"), " ")
-		return strings.Split(strings.TrimSpace(strings.ReplaceAll(s, " \n", "\n")), "\n")
-	}
-	g, w := normal(got), normal(want)
-	if len(g) != len(w) {
+	if !matches(got, want) {
 		r.t.Errorf("$ %s prints\n%s\nthe manual shows\n%s", line, got, want)
-		return
-	}
-	for i := range g {
-		if trim(g[i]) != trim(w[i]) {
-			r.t.Errorf("$ %s: line %d is\n%s\nthe manual shows\n%s", line, i+1, g[i], w[i])
-		}
 	}
 }
 
-// trim drops a trailing bar, because a small share has none.
-func trim(s string) string { return strings.TrimRight(s, " #") }
+func matches(got, want string) bool {
+	normal := func(s string) (text string) {
+		s = undoCommand.ReplaceAllString(s, "dht undo ID")
+		s = blanks.ReplaceAllString(varying.ReplaceAllString(s, "#"), " ")
+		for line := range strings.SplitSeq(strings.TrimSpace(s), "\n") {
+			text += strings.TrimRight(line, " #") + "\n" // drops a trailing bar, because a small share has none
+		}
+		return text
+	}
+
+	pattern := ""
+	for line := range strings.Lines(normal(want)) {
+		if line == "…\n" {
+			pattern += `(.*\n)*`
+		} else {
+			pattern += strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*")
+		}
+	}
+	return regexp.MustCompile(`^` + pattern + `$`).MatchString(normal(got))
+}

@@ -219,6 +219,7 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 			install.wait(true)
 		case strings.HasPrefix(command, "dht invite"):
 			invite = run(command)
+			previous = invite
 		case strings.HasPrefix(command, "dht join"):
 			join := run(strings.Replace(command, "TOKEN", invite.token(), 1))
 			nodes[step.machine] = m.startUnit(t, step.machine)
