@@ -7,22 +7,19 @@ import (
 	"os"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/configs"
-	"dht/configs/certs"
 )
 
 // ClientCertificate returns a NATS option that presents the certificate in NATS_CERT and NATS_KEY to an external server
 // that requests one. Unlike [nats.ClientCert], it does not switch TLS on, and reads the files only on such a request.
 // It must follow any option that sets a TLS configuration.
 //
-// A node's own server requests a certificate too, but accepts only those of nodes, so it gets none. external means that
-// the servers are known to be external, even if they use the certificate of a node.
-func ClientCertificate(external bool) nats.Option {
+// A node's own NATS server never requests a certificate.
+func ClientCertificate() nats.Option {
 	certFile, keyFile := os.Getenv("NATS_CERT"), os.Getenv("NATS_KEY")
 
 	return func(o *nats.Options) error {
@@ -31,22 +28,7 @@ func ClientCertificate(external bool) nats.Option {
 			return nil
 		}
 
-		// The request does not identify the server, so note its kind when its certificate is verified, which comes
-		// first. Concurrent handshakes can share the note, because the servers of one bus are all of the same kind.
-		var isNode atomic.Bool
-		verify := o.TLSConfig.VerifyConnection
-		o.TLSConfig.VerifyConnection = func(state tls.ConnectionState) error {
-			isNode.Store(!external && certs.IsNode(state.PeerCertificates))
-			if verify == nil {
-				return nil
-			}
-			return verify(state)
-		}
-
 		o.TLSConfig.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			if isNode.Load() {
-				return &tls.Certificate{}, nil
-			}
 			return certificateFor(request, certFile, keyFile)
 		}
 		return nil

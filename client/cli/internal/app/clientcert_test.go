@@ -17,7 +17,7 @@ func TestClientCertificate_KeepsTheConfiguration(t *testing.T) {
 	shared := &tls.Config{VerifyConnection: func(tls.ConnectionState) error { return errRevoked }}
 
 	o := nats.Options{TLSConfig: shared}
-	if err := ClientCertificate(true)(&o); err != nil {
+	if err := ClientCertificate()(&o); err != nil {
 		t.Fatal(err)
 	}
 

@@ -71,7 +71,7 @@ func runTask(ctx context.Context, a *app.App, w childTask) error {
 		return serveStore(ctx, w.Serve, ready)
 	}
 
-	credentials := append(app.Credentials(), app.ClientCertificate(false))
+	credentials := append(app.Credentials(), app.ClientCertificate())
 	conn, err := client.DialContext(ctx, client.Options{Servers: w.Respond.Servers, NATS: credentials})
 	if err != nil {
 		return err

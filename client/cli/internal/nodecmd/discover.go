@@ -37,7 +37,7 @@ type discoveredCluster struct {
 // discover finds the cluster on the NATS server. Without --prefix it tries the default prefix. If no node answers
 // there, it learns the prefix from the nodes' heartbeats.
 func (j *joiner) discover(ctx context.Context) (r discoveredCluster, err error) {
-	credentials := append(app.Credentials(), app.ClientCertificate(false))
+	credentials := append(app.Credentials(), app.ClientCertificate())
 	conn, err := client.DialContext(ctx, client.Options{Servers: []string{j.server}, NATS: credentials})
 	if transport.IsTLSFailure(err) {
 		return r, handshakeError(j.server, err)
