@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/prose"
 	"dht/nodes/feed"
 	"dht/nodes/feed/natsfeed"
 	"dht/nodes/placement"
@@ -45,7 +46,7 @@ func (e *LostError) Error() string {
 	if e.Events == 0 {
 		return "changes may be lost: " + e.Why
 	}
-	return fmt.Sprintf("%d events lost: %s", e.Events, e.Why)
+	return prose.Count(int(e.Events), "event", "events") + " lost: " + e.Why
 }
 
 // WatchOptions configure [Client.WatchWith].

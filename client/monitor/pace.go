@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"dht/client"
+	"dht/events/util/prose"
 )
 
 // ChangeInProgress returns the change of the cluster map that nodes report, or the zero value if there is none or it
@@ -104,8 +105,8 @@ func (p Progress) text(settled bool) string {
 	}
 	switch {
 	case p.Keys > 0:
-		parts = append(parts, fmt.Sprintf("%s of %s keys are still to move, %s", humanize.Comma(int64(p.Keys)),
-			humanize.Comma(int64(p.Total)), humanize.Bytes(uint64(p.Bytes))))
+		parts = append(parts, fmt.Sprintf("%s of %s %s still to move, %s", humanize.Comma(int64(p.Keys)),
+			humanize.Comma(int64(p.Total)), prose.Form(p.Total, "key is", "keys are"), humanize.Bytes(uint64(p.Bytes))))
 	// A node that is down explains the wait, and nothing is added.
 	case len(parts) > 0:
 	case p.Total == 0:

@@ -11,6 +11,7 @@ import (
 	"github.com/zeebo/xxh3"
 
 	"dht/events"
+	"dht/events/util/prose"
 )
 
 // Map is a cluster map: name, epoch, copies, and the ordered list of nodes with their rules. Maps with the same ID
@@ -145,7 +146,8 @@ func (m *Map) check() error {
 	case m.copies == 0 || m.copies < events.EveryMatch:
 		return fmt.Errorf("%w: copies = %d: write 1, 2, 3 … or \"every-match\"", events.ErrConfig, int(m.copies))
 	case int(m.copies) > len(m.nodes):
-		return fmt.Errorf("%w: copies = %d, but there are only %d nodes", events.ErrConfig, int(m.copies), len(m.nodes))
+		return fmt.Errorf("%w: copies = %d, but there %s only %s", events.ErrConfig, int(m.copies),
+			prose.Form(len(m.nodes), "is", "are"), prose.Count(len(m.nodes), "node", "nodes"))
 	}
 	return CheckName("cluster", m.name)
 }

@@ -307,7 +307,7 @@ func TestNew_RefusesBadMaps(t *testing.T) {
 		"twice":     {cluster(1, "a: otherwise", "a: md5 % 2 == 0"), `two nodes are named "a"`},
 		"name":      {cluster(1, "A: otherwise"), `node name "A"`},
 		"rule":      {cluster(1, "a: otherwise", "b: md5"), "node b: config: rule"},
-		"copies":    {cluster(4, "a: otherwise"), "copies = 4, but there are only 1 nodes"},
+		"copies":    {cluster(4, "a: otherwise"), "copies = 4, but there is only 1 node"},
 		"no copies": {cluster(0, "a: otherwise"), "copies = 0"},
 		"empty":     {cluster(1), "no nodes"},
 		"epoch":     {zero, "epoch"},

@@ -19,6 +19,17 @@ func Join(items []string, conjunction string) string {
 	return strings.Join(items[:last], ", ") + " " + conjunction + " " + items[last]
 }
 
+// Count formats a count with the singular or the plural: "1 copy", "2 copies".
+func Count(n int, one, many string) string { return fmt.Sprintf("%d %s", n, Form(n, one, many)) }
+
+// Form returns the singular or the plural, whichever suits the count n.
+func Form(n int, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
+
 // AnyOf joins items with "or", and shortens a long list: "a, b, c, d or one of 2 others".
 func AnyOf(items []string) string {
 	const maxItems = 5

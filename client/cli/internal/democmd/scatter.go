@@ -126,10 +126,11 @@ func scatterSummary(s client.Scattered) string {
 		return fmt.Sprintf("%d stored, %d missing, %d stored twice.", s.Stored, s.Missing, s.Duplicates)
 	}
 	if s.Repair > 0 {
-		return fmt.Sprintf("%d of %d keys stored, none misplaced; %s to be repaired.", s.Stored, s.Keys,
+		return fmt.Sprintf("%d of %s stored, none misplaced; %s to be repaired.", s.Stored, app.Plural(s.Keys, "key"),
 			app.Count(s.Repair, "copy", "copies"))
 	}
-	return fmt.Sprintf("%d of %d keys stored, each where the rules say and nowhere else.", s.Stored, s.Keys)
+	return fmt.Sprintf("%d of %s stored, each where the rules say and nowhere else.", s.Stored,
+		app.Plural(s.Keys, "key"))
 }
 
 func drawScatter(a *app.App, m *placement.Map, s client.Scattered) {

@@ -135,12 +135,14 @@ func describeBursts(bursts []client.Burst) string {
 	}
 
 	var actions []string
+	var noun string // follows the last count
 	for _, action := range []client.BurstAction{client.BurstDeleted, client.BurstChanged, client.BurstCreated} {
 		if n := counts[action]; n > 0 {
 			actions = append(actions, fmt.Sprintf("%s %s", action, humanize.Comma(n)))
+			noun = prose.Form(int(n), "key", "keys")
 		}
 	}
-	return prose.List(actions) + " keys: " + strings.Join(places, ", ")
+	return prose.List(actions) + " " + noun + ": " + strings.Join(places, ", ")
 }
 
 // noteReach tells the user how far back the search went, and how to see more. requested is the time of --since, or
