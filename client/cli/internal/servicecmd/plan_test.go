@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"dht/client"
+	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
@@ -214,6 +215,18 @@ func TestNodeState(t *testing.T) {
 		}
 		if !strings.Contains(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
+
+func TestCheckSystemd_NamesTheAlternative(t *testing.T) {
+	t.Setenv("PATH", t.TempDir()) // systemctl fails
+	s := service{program: "dht", config: "cluster.toml", node: "pi"}
+
+	for booted, want := range map[bool]string{false: "a service needs systemd", true: "systemctl show"} {
+		got := app.UserMessage(checkSystemd(s, booted).run(t.Context()))
+		if !strings.HasPrefix(got, want) || !strings.Contains(got, "run dht node yourself") {
+			t.Errorf("booted = %v: got %q, want %q and the advice to run dht node", booted, got, want)
 		}
 	}
 }
