@@ -79,7 +79,8 @@ function badgeOf(node) {
   if (hasFullDisk(node)) return { state: 'unready', word: 'full disk' }
   if (isFaulty(node)) return { state: 'unready', word: FAULTS[node.health] }
   if (node.unready) return { state: 'unready', word: 'not ready' }
-  if (node.health === 'no-quorum') return { state: 'unready', word: 'no quorum' }
+  // At one copy a key needs only its owner, so the node serves as usual.
+  if (node.health === 'no-quorum' && node.copies !== 1) return { state: 'unready', word: 'no quorum' }
   return { state: 'up', word: node.distance_ms >= FAR_MS ? `up, ${number(node.distance_ms)} ms away` : 'up' }
 }
 
