@@ -63,16 +63,16 @@ func editedRulesAdvice(c *configs.Config) string {
 	// A higher epoch changes the map without a vote, which is safe only if all nodes start from the same file.
 	switch {
 	case c.File == configs.Default:
-		return fmt.Sprintf("to use the new rules, set epoch = %d in configs/three.toml, build dht again, and start "+
+		return fmt.Sprintf("to use the new rules, set epoch = %d in configs/three.toml, run go install . again, and start "+
 			"all nodes. %s", c.Epoch+1, keysMove)
 	case !slices.ContainsFunc(c.Nodes, isExposed) && len(c.NATS) == 0:
-		return fmt.Sprintf("to use the new rules, stop all nodes, set epoch = %d in that file, and start them again. %s",
-			c.Epoch+1, keysMove)
+		return fmt.Sprintf("to use the new rules, stop all nodes, set epoch = %d in %s, and start them again. %s",
+			c.Epoch+1, c.File, keysMove)
 	}
 
 	edited := shellword.Path(filepath.Join(filepath.Dir(c.File), "new.toml"))
-	return fmt.Sprintf("to use the new rules, copy that file to %s, undo the edit in the original, start the node, "+
-		"and run: dht apply %[1]s", edited)
+	return fmt.Sprintf("to use the new rules, copy %s to %s, undo the edit in the original, start the node, "+
+		"and run: dht apply %[2]s", c.File, edited)
 }
 
 // lacksMap reports whether the store is new, and should start under the recorded map instead of that of the file.

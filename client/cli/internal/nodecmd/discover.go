@@ -79,6 +79,10 @@ func (j *joiner) awaitCluster(ctx context.Context, err error) (r discoveredClust
 		}
 		r, err = j.discover(ctx)
 	}
+
+	if errors.Is(err, events.ErrUnreachable) {
+		err = app.WithAdvice(err, "start the cluster, or check that --join has the bus address of one of its nodes")
+	}
 	return r, err
 }
 

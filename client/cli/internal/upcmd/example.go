@@ -11,6 +11,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/placement"
 )
 
 // The example is the built-in cluster of three nodes, which dht up runs if there is no cluster file.
@@ -67,6 +68,34 @@ func prepareExample(ctx context.Context, a *app.App, list []process, copies even
 		return forget, nil
 	}
 	return func() { _ = configs.ForgetExample() }, configs.SaveExample(c)
+}
+
+// exampleSource is the file in a clone from which the example is built.
+const exampleSource = "configs/three.toml"
+
+// noteEditedExample says how to put an edit of exampleSource into effect, if the running example lacks it.
+func noteEditedExample(ctx context.Context, a *app.App) {
+	edited, err := configs.Load(exampleSource)
+	if err != nil || !a.IsExample() {
+		return
+	}
+	builtIn, _ := configs.Load("") // the built-in file is valid
+	status, _ := a.NodeStatus(ctx) // the nodes have just answered
+
+	if hasUnappliedRule(edited, builtIn, status) {
+		a.Notef("The nodes do not use your edit of %s, because the example is built in. To apply it, run: %s\n",
+			exampleSource, a.CommandLine("dht apply "+exampleSource))
+	}
+}
+
+// hasUnappliedRule reports whether edited gives a running node a rule that is neither its current nor its built-in one.
+func hasUnappliedRule(edited, builtIn *configs.Config, status []client.NodeStatus) bool {
+	return slices.ContainsFunc(status, func(running client.NodeStatus) bool {
+		wanted, _ := edited.Node(running.Name)
+		original, _ := builtIn.Node(running.Name)
+		rule, err := placement.ParseRule(wanted.Rule) // a node reports its rule in the standard spelling
+		return err == nil && wanted.Rule != original.Rule && rule.String() != running.Rule
+	})
 }
 
 // checkRunningCopies returns an error if the running example was started with another number of copies.

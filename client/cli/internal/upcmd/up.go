@@ -261,7 +261,7 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 		fmt.Fprintln(out, "exited")
 		return nil
 	}
-	fmt.Fprintf(out, "%s; start it again with: %s\n", a.Err.Bad(err.Error()), a.CommandLine(p.command))
+	fmt.Fprintf(out, "%v; start it again with: %s\n", err, a.CommandLine(p.command)) // out would escape a color
 	return fmt.Errorf("%s: %w", p.name, err)
 }
 
