@@ -233,7 +233,8 @@ func TestRun_NamesADaemon(t *testing.T) {
 	}
 	needs.Programs(t, "setsid")
 	c := newLockCluster(t)
-	r := c.runRestarting(`setsid sh -c 'echo "start $A" >> log; until [ -e release ]; do sleep 0.05; done; echo end >> log' &
+	r := c.runRestarting(`setsid sh -c 'echo "start $A" >> log
+		until [ -e release ]; do sleep 0.05; done; echo end >> log' &
 		until [ -e log ]; do sleep 0.05; done`)
 
 	r.wantExit(0, "start 1\n")
