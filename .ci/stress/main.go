@@ -7,7 +7,7 @@
 //
 // It builds each test binary once, and runs several copies at a time, every second one under .ci/stall. The packages
 // take turns until the time is up, and each runs at least once. It retries nothing: every failure is counted, and the
-// exit status is 1 if there was any.
+// exit status is 1 if there was any. The output of each failed run is kept in a file, whose name is printed at once.
 package main
 
 import (
@@ -109,7 +109,12 @@ func repeat(o options, binaries []binary, results *tally) {
 				if turn >= len(binaries) && time.Now().After(deadline) {
 					return
 				}
-				results.add(runOnce(o, binaries[turn%len(binaries)], worker%2 == 1))
+
+				r := runOnce(o, binaries[turn%len(binaries)], worker%2 == 1)
+				results.add(r)
+				if r.failed {
+					keepOutput(r)
+				}
 			}
 		})
 	}
@@ -130,4 +135,18 @@ func runOnce(o options, b binary, stalled bool) run {
 	out, err := cmd.CombinedOutput()
 	failed := err != nil && !errors.Is(err, exec.ErrWaitDelay)
 	return run{pkg: b.pkg, stalled: stalled, failed: failed, output: cmp.Or(string(out), fmt.Sprint(err))}
+}
+
+// keepOutput saves the output of a failed run, because a rare failure may not come again.
+func keepOutput(r run) {
+	file, err := os.CreateTemp("", "stress-"+filepath.Base(r.pkg)+"-*.log")
+	if err == nil {
+		_, err = file.WriteString(r.output)
+		err = errors.Join(err, file.Close())
+	}
+	if err != nil {
+		fmt.Fprintf(os.Stderr, "stress: %s failed, and its output is lost: %v\n", r.pkg, err)
+		return
+	}
+	fmt.Printf("%s failed (stalled: %t): see %s\n", r.pkg, r.stalled, file.Name())
 }
