@@ -9,7 +9,6 @@ import (
 	"dht/nodes/access"
 	"dht/nodes/feed"
 	"dht/nodes/nodetest"
-	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -28,7 +27,7 @@ func withUser(t *testing.T, alice access.User) (login func(user string) *rawClie
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	bus := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){},
 		watch: map[*busEndpoint]*feed.Follower{}}
-	s := serveEach(t, c, redistest.Options{Timeout: needs.Patience}, func(o *redistest.Options) {
+	s := serveEach(t, c, redistest.Options{}, func(o *redistest.Options) {
 		if o.Channels, o.Users = (&busEndpoint{bus}), nil; o.Proposer.Node.Name == "linux" {
 			o.Users = users
 		}

@@ -8,14 +8,19 @@ import (
 	"testing"
 
 	"dht/events"
+	"dht/nodes/redis/redistest"
 )
 
 // concurrently calls do for the given number of clients at once, spread over all nodes.
 func concurrently(t *testing.T, s *servers, clients int, do func(v *rawClient, i int)) {
 	t.Helper()
+	concurrentlyThrough(func(node string) *rawClient { return connect(t, s.addr(node)) }, clients, do)
+}
+
+func concurrentlyThrough(connect func(node string) *rawClient, clients int, do func(v *rawClient, i int)) {
 	var wait sync.WaitGroup
 	for i := range clients {
-		v := connect(t, s.addr([]string{"linux", "mac", "android"}[i%3]))
+		v := connect([]string{"linux", "mac", "android"}[i%3])
 		wait.Go(func() { do(v, i) })
 	}
 	wait.Wait()
@@ -25,19 +30,24 @@ func concurrently(t *testing.T, s *servers, clients int, do func(v *rawClient, i
 func TestChange_IsAtomic(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
-		s := clusterOf(t, copies)
-		const clients, each = 6, 20
-		concurrently(t, s, clients, func(v *rawClient, i int) {
-			for n := range each {
-				if got := v.do("INCRBYFLOAT l1 0.5"); got[0] != '$' {
-					t.Errorf("INCRBYFLOAT: got %q, want a number", got)
+		withStrictTwin(t, copies, func(c twin) {
+			const clients, each = 6, 20
+			var added, set redistest.Outcomes
+			c.concurrently(clients, func(v *rawClient, i int) {
+				for n := range each {
+					if got := v.do("INCRBYFLOAT l1 0.5"); c.count(&added, got) && got[0] != '$' {
+						c.Errorf("INCRBYFLOAT: got %q, want a number", got)
+					}
+					if got := v.do(fmt.Sprintf("SETBIT m1 %d 1", i*each+n)); c.count(&set, got) && got != ":0\r\n" {
+						c.Errorf("SETBIT: got %q, want 0", got)
+					}
 				}
-				v.want(fmt.Sprintf("SETBIT m1 %d 1", i*each+n), ":0\r\n")
-			}
+			})
+
+			v := c.connect("linux")
+			c.wantApplied(&added, v.multiple("GET l1", 0.5))
+			c.wantApplied(&set, v.multiple("BITCOUNT m1", 1))
 		})
-		v := connect(t, s.addr("linux"))
-		v.want("GET l1", "$2\r\n60\r\n")
-		v.want("BITCOUNT m1", ":120\r\n")
 	}
 }
 

@@ -9,7 +9,6 @@ import (
 
 	"dht/events/collection"
 	"dht/nodes/nodetest"
-	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 	"dht/nodes/tcp/resp"
 )
@@ -56,7 +55,7 @@ func TestCollections_AreOrdinaryValues(t *testing.T) {
 
 func TestCollections_OverflowAbortsTransaction(t *testing.T) {
 	var log logBuffer
-	o := redistest.Options{Timeout: needs.Patience, Meet: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
+	o := redistest.Options{Meet: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}
 	// With two copies these keys have different owners, and a transaction that is merely too large would be split.
 	all := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 2)), o)
 	connect(t, all.addr("mac")).fillHash("large")

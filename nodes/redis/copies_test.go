@@ -50,30 +50,24 @@ func TestCopies_ThroughAnyNode(t *testing.T) {
 // Concurrent INCRs through all nodes return each number once.
 func TestCopies_Count(t *testing.T) {
 	t.Parallel()
-	s := clusterOf(t, 3)
-	const each = 50
-	var (
-		wait sync.WaitGroup
-		mu   sync.Mutex // guards seen
-		seen = map[string]bool{}
-	)
-	for i := range 9 {
-		v := connect(t, s.addr([]string{"linux", "mac", "android"}[i%3]))
-		wait.Go(func() {
+	withStrictTwin(t, 3, func(c twin) {
+		const clients, each = 9, 50
+		var outcomes redistest.Outcomes
+		var seen sync.Map
+		c.concurrently(clients, func(v *rawClient, _ int) {
 			v.send(strings.Repeat("INCR m1\r\n", each))
 			for range each {
 				sum := v.reply()
-				mu.Lock()
-				if seen[sum] || sum[0] != ':' {
-					t.Errorf("got %q, which is a duplicate or not an integer", sum)
+				if !c.count(&outcomes, sum) {
+					continue
 				}
-				seen[sum] = true
-				mu.Unlock()
+				if _, duplicate := seen.LoadOrStore(sum, true); duplicate || sum[0] != ':' {
+					c.Errorf("got %q, which is a duplicate or not an integer", sum)
+				}
 			}
 		})
-	}
-	wait.Wait()
-	connect(t, s.addr("linux")).want("GET m1", fmt.Sprintf("$3\r\n%d\r\n", 9*each))
+		c.wantApplied(&outcomes, c.connect("linux").multiple("GET m1", 1))
+	})
 }
 
 // The nodes' statistics count each get once in total, through any node and at every level.
@@ -121,7 +115,7 @@ func TestCopies_Level(t *testing.T) {
 	t.Parallel()
 	c := nodetest.NewCluster(t, nodetest.Three(1, 3))
 	c.Patience = 2 * time.Second
-	s := serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true})
+	s := serve(t, c, redistest.Options{Meet: true})
 	v, other := connect(t, s.addr("linux")), connect(t, s.addr("linux"))
 	v.want("DHT LEVEL two", "-ERR level \"two\" is not one, quorum or all\r\n")
 	v.want("DHT LEVEL", "-ERR wrong number of arguments for 'dht level' command\r\n")

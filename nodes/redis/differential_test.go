@@ -340,7 +340,7 @@ func TestPipelines_AgreeWithRedis(t *testing.T) {
 			c := newComparison(t)
 			config := nodetest.Three(1, copies)
 			config.HashTags = copies == 1 // there, the keys of a script need one owner
-			options := redistest.Options{Timeout: needs.Patience, Meet: copies > 1}
+			options := redistest.Options{Meet: copies > 1}
 			c.dht = connect(t, serve(t, nodetest.NewCluster(t, config), options).addr("linux"))
 
 			for c.sent < *randomCommands {

@@ -22,7 +22,7 @@ func fourNodes(t *testing.T) *servers {
 	for i := range c.Nodes {
 		c.Nodes[i].Rule = "otherwise"
 	}
-	return serve(t, nodetest.NewCluster(t, c), redistest.Options{Timeout: needs.Patience, Meet: true})
+	return serve(t, nodetest.NewCluster(t, c), redistest.Options{Meet: true})
 }
 
 // keyWithout returns a key that a node does not own.
@@ -129,7 +129,7 @@ func TestMulti_WritesToOneOwnerStayAtomic(t *testing.T) {
 		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
 		var half atomic.Bool
 		c.Notify = func(e events.Event) { half.CompareAndSwap(false, string(e.Value) == "half") }
-		v := connect(t, serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true}).addr("mac"))
+		v := connect(t, serve(t, c, redistest.Options{Meet: true}).addr("mac"))
 		for _, between := range []string{"DBSIZE", "KEYS *", "SCAN 0", "RANDOMKEY", "INFO", "COMMAND COUNT", "UNWATCH",
 			"CONFIG GET x", "PUBSUB NUMPAT", "SCRIPT FLUSH", "MGET l1 m1", "MSET l2 1 m2 1", "DEL l2 m2", "EXISTS l1 a1"} {
 			if v.wantExec("*3 +OK ", "SET l1 half", between, "SET l1 whole"); half.Swap(false) {
@@ -173,7 +173,7 @@ func TestMulti_PublishesAfterTheWrites(t *testing.T) {
 	probe := publishProbe{published: func(message []byte) {
 		received <- fmt.Sprintf("%s:%d", message, c.Nodes["linux"].Store.Stats().Keys+c.Nodes["mac"].Store.Stats().Keys)
 	}}
-	v := connect(t, serve(t, c, redistest.Options{Channels: probe, Timeout: needs.Patience}).addr("android"))
+	v := connect(t, serve(t, c, redistest.Options{Channels: probe}).addr("android"))
 	v.wantExec("*7 ", "PUBLISH news a", "SET l1 1", `EVAL "redis.call('publish','news','b')" 1 l1`, "PUBLISH news c",
 		"COPY l1 m1", "DBSIZE", "SET m2 1")
 	if got := fmt.Sprint(<-received, " ", <-received, " ", <-received); got != "a:3 b:3 c:3" {

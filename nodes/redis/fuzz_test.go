@@ -1,10 +1,8 @@
 package redis_test
 
 import (
-	"bufio"
 	"bytes"
 	"io"
-	"net"
 	"os"
 	"testing"
 	"time"
@@ -13,20 +11,6 @@ import (
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
-
-// inMemory is a listener whose connections are made by the test.
-type inMemory chan net.Conn
-
-func (l inMemory) Accept() (net.Conn, error) {
-	conn, ok := <-l
-	if !ok {
-		return nil, net.ErrClosed
-	}
-	return conn, nil
-}
-
-func (l inMemory) Close() error   { close(l); return nil }
-func (l inMemory) Addr() net.Addr { return &net.TCPAddr{} }
 
 // FuzzServer sends arbitrary bytes to a node, which must reply or disconnect, and keep serving other clients.
 func FuzzServer(f *testing.F) {
@@ -40,7 +24,7 @@ func FuzzServer(f *testing.F) {
 	f.Add([]byte("*3\r\n$3\r\nDHT\r\n$3\r\nput\r\n$23\r\n{\"key\":\"l1\",\"value\":1}\r\n"))
 	f.Add([]byte("DHT update '{\"key\":\"l1\",\"update\":\"add\",\"value\":\"1\"}'\r\nDHT keys\r\nDHT info\r\nDHT NODE linux get '{}'\r\n"))
 	c := nodetest.NewCluster(f, nodetest.Three(1, 1))
-	listener := make(inMemory)
+	listener := newInMemory()
 	serveOn(f, listener, c.Nodes["linux"], redistest.Options{AllowFlush: true, Timeout: 100 * time.Millisecond})
 	f.Fuzz(func(t *testing.T, in []byte) {
 		exchange(t, listener, in)
@@ -50,28 +34,15 @@ func FuzzServer(f *testing.F) {
 	})
 }
 
-// serveInMemory serves linux without sockets or peers, so it works in virtual time.
-func serveInMemory(t *testing.T, o redistest.Options) inMemory {
-	l := make(inMemory)
-	serveOn(t, l, nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"], o)
-	return l
-}
-
-func (l inMemory) connect(t *testing.T) *rawClient {
-	here, there := net.Pipe()
-	t.Cleanup(func() { here.Close() })
-	_ = here.SetDeadline(time.Now().Add(time.Minute))
-	l <- there
-	return &rawClient{t, here, bufio.NewReader(here)}
-}
-
 // exchange sends in over a new connection and returns all replies before that to QUIT.
-func exchange(t *testing.T, l inMemory, in []byte) []byte {
+func exchange(t *testing.T, l *inMemory, in []byte) []byte {
 	t.Helper()
-	here, there := net.Pipe()
+	here, err := l.dial()
+	if err != nil {
+		t.Fatal(err)
+	}
 	defer here.Close()
 	_ = here.SetDeadline(time.Now().Add(needs.Patience))
-	l <- there
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

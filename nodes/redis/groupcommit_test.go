@@ -56,7 +56,7 @@ func countingCluster(t *testing.T, copies events.Copies, key string) (*servers, 
 			stored.Add(1)
 		}
 	}
-	return serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true}), &stored
+	return serve(t, c, redistest.Options{Meet: true}), &stored
 }
 
 func TestGroupCommit_CommitsTogether(t *testing.T) {
@@ -190,7 +190,7 @@ func TestGroupCommit_RepeatsNothingAfterUnknown(t *testing.T) {
 	}
 	hangsUp := fakePeer(t, info, func(net.Conn, <-chan struct{}) {})
 	s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
-		redistest.Options{Peers: map[string]string{"linux": hangsUp}, Timeout: needs.Patience})
+		redistest.Options{Peers: map[string]string{"linux": hangsUp}})
 
 	// By itself, the read would fail with OWNEROFFLINE.
 	connect(t, s.Addr().String()).wantPipeline("HINCRBY l n 1 => -UNKNOWN", "HGET l n => -UNKNOWN", "NOSUCH => -ERR",

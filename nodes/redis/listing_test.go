@@ -12,7 +12,6 @@ import (
 	"dht/events"
 	"dht/nodes/database"
 	"dht/nodes/nodetest"
-	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -179,7 +178,7 @@ func TestSize_OfDatabase(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 2, 3} {
 		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
-		v := connect(t, serve(t, c, redistest.Options{Timeout: needs.Patience, Meet: true}).addr("linux"))
+		v := connect(t, serve(t, c, redistest.Options{Meet: true}).addr("linux"))
 		v.do("DHT LEVEL all")
 		v.do("SET other v")
 		v.do("SELECT 1")

@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,24 +17,35 @@ import (
 func TestMulti_IsAtomic(t *testing.T) {
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 3} {
-		s := clusterOf(t, copies)
-		const clients, each = 6, 20
-		concurrently(t, s, clients, func(v *rawClient, _ int) {
-			for range each {
-				v.send("MULTI\r\nINCR l1\r\nINCR l1\r\nGET l1\r\nEXEC\r\n")
-				for _, want := range []string{"+OK\r\n", "+QUEUED\r\n", "+QUEUED\r\n", "+QUEUED\r\n"} {
-					if got := v.reply(); got != want {
-						t.Errorf("got %q, want %q", got, want)
+		withStrictTwin(t, copies, func(c twin) {
+			const clients, each = 6, 20
+			var outcomes redistest.Outcomes
+			c.concurrently(clients, func(v *rawClient, _ int) {
+				for range each {
+					v.send("MULTI\r\nINCR l1\r\nINCR l1\r\nGET l1\r\nEXEC\r\n")
+					for _, want := range []string{"+OK\r\n", "+QUEUED\r\n", "+QUEUED\r\n", "+QUEUED\r\n"} {
+						if got := v.reply(); got != want {
+							c.Errorf("got %q, want %q", got, want)
+						}
+					}
+					if got := v.reply(); c.count(&outcomes, got) && !showsTwoIncrements(got) {
+						c.Errorf("EXEC: got %q, which shows another client's write in between", got)
 					}
 				}
-				lines := strings.Split(v.reply(), "\r\n")
-				if len(lines) != 6 || lines[2] != ":"+lines[4] || strings.Trim(lines[4], "13579") == "" {
-					t.Errorf("EXEC: got %q, which shows another client's write in between", lines)
-				}
-			}
+			})
+			c.wantApplied(&outcomes, c.connect("linux").multiple("GET l1", 2))
 		})
-		connect(t, s.addr("linux")).want("GET l1", "$3\r\n240\r\n")
 	}
+}
+
+// showsTwoIncrements reports whether reply is that of INCR, INCR and GET on an even number.
+func showsTwoIncrements(reply string) bool {
+	var first int
+	if _, err := fmt.Sscanf(reply, "*3\r\n:%d", &first); err != nil || first%2 == 0 {
+		return false
+	}
+	sum := strconv.Itoa(first + 1)
+	return reply == fmt.Sprintf("*3\r\n:%d\r\n:%s\r\n$%d\r\n%s\r\n", first, sum, len(sum), sum)
 }
 
 // Nothing is executed before EXEC, and nothing at all if a command was rejected while queueing.

@@ -95,7 +95,7 @@ func loggedClusterWithBus(t *testing.T, log *slog.Logger, copies events.Copies,
 	for _, f := range adjust {
 		f(c)
 	}
-	options := redistest.Options{Meet: true, Timeout: needs.Patience, Logger: log}
+	options := redistest.Options{Meet: true, Logger: log}
 	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &busEndpoint{w} })
 }
 

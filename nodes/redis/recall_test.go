@@ -12,7 +12,6 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
-	"dht/nodes/nodetest/needs"
 	"dht/nodes/paxos"
 	"dht/nodes/peers"
 	"dht/nodes/redis/redistest"
@@ -49,7 +48,7 @@ func newFreezingCluster(t *testing.T) *freezingCluster {
 
 	addrs := map[string]string{}
 	for _, name := range []string{"linux", "android"} {
-		o := redistest.Options{Peers: addrs, Proposer: c.proposers[name], Timeout: needs.Patience}
+		o := redistest.Options{Peers: addrs, Proposer: c.proposers[name]}
 		c.servers[name] = serveAt(t, "127.0.0.1:0", c.Nodes[name], o)
 		addrs = map[string]string{"linux": c.servers["linux"].Addr().String()}
 	}

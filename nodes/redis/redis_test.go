@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"os"
 	"strconv"
@@ -93,13 +94,25 @@ func (v *rawClient) want(command, reply string) {
 	}
 }
 
+// multiple sends a command whose reply must be a multiple of unit, as an integer or a string, and returns the factor.
+func (v *rawClient) multiple(command string, unit float64) int {
+	v.Helper()
+	reply := v.do(command)
+	lines := strings.Fields(reply)
+	number, err := strconv.ParseFloat(strings.TrimPrefix(lines[len(lines)-1], ":"), 64)
+	if err != nil || math.Mod(number, unit) != 0 {
+		v.Fatalf("%s: got %q, want a multiple of %v", command, reply, unit)
+	}
+	return int(number / unit)
+}
+
 // cluster starts three nodes with one copy. See [nodetest.Three] for their rules.
 func cluster(tb testing.TB) *servers { return clusterOf(tb, 1) }
 
 func clusterOf(tb testing.TB, copies events.Copies) *servers {
 	tb.Helper()
 	c := nodetest.NewCluster(tb, nodetest.Three(1, copies))
-	return serve(tb, c, redistest.Options{Timeout: needs.Patience, Meet: copies > 1})
+	return serve(tb, c, redistest.Options{Meet: copies > 1})
 }
 
 func clientOfNewCluster(tb testing.TB, copies events.Copies) *rawClient {
@@ -154,8 +167,28 @@ func (v *rawClient) replay(proto string, script []byte) (lines []string) {
 	v.do("HELLO " + proto)
 	for line := range bytes.Lines(script) {
 		if line := strings.TrimSpace(string(line)); line != "" && line[0] != '#' {
-			lines = append(lines, fmt.Sprintf("%-40s %q", line, v.do(line)))
+			lines = append(lines, fmt.Sprintf("%-40s %q", line, maskElapsed(line, v.do(line))))
 		}
 	}
 	return lines
+}
+
+// maskElapsed replaces a reply that depends on the speed of the machine. TestObject_IdleTime checks its value.
+func maskElapsed(command, reply string) string {
+	if strings.HasPrefix(command, "OBJECT IDLETIME ") && reply[0] == ':' {
+		return ":0\r\n"
+	}
+	return reply
+}
+
+func TestObject_IdleTime(t *testing.T) {
+	t.Parallel()
+	s := cluster(t) // its clock stands still
+	v := connect(t, s.addr("linux"))
+	v.want("SET m v", "+OK\r\n")
+	v.want("OBJECT IDLETIME m", ":0\r\n")
+
+	s.cluster.Advance(90 * time.Second)
+	v.want("GET m", "$1\r\nv\r\n")
+	v.want("OBJECT IDLETIME m", ":90\r\n")
 }

@@ -13,7 +13,6 @@ import (
 	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/nodetest"
-	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -175,9 +174,8 @@ func TestRefusals_OfUsers(t *testing.T) {
 	app := access.User{Name: "app", Role: access.Writer, Keys: []string{"redis-db1/"}}
 	var log logBuffer
 	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{
-		Timeout: needs.Patience,
-		Users:   access.NewUsers(append(logins(string(hash), access.Reader), access.Account{User: app, Hash: string(hash)})),
-		Logger:  slog.New(slog.NewTextHandler(&log, nil)),
+		Users:  access.NewUsers(append(logins(string(hash), access.Reader), access.Account{User: app, Hash: string(hash)})),
+		Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
 
 	v := connect(t, s.addr("linux"))

@@ -10,7 +10,6 @@ import (
 	"dht/nodes/access"
 	"dht/nodes/feed"
 	"dht/nodes/nodetest"
-	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -33,7 +32,7 @@ func withChangingUser(t *testing.T) *changingUser {
 	bus.copies = 1
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
 	c.Notify = bus.notify
-	s := serveEach(t, c, redistest.Options{Meet: true, Timeout: needs.Patience}, func(o *redistest.Options) {
+	s := serveEach(t, c, redistest.Options{Meet: true}, func(o *redistest.Options) {
 		o.Channels = &busEndpoint{bus}
 		o.Users = nil
 		if o.Proposer.Node.Name == "linux" {

@@ -3,7 +3,6 @@
 package chaos_test
 
 import (
-	"bytes"
 	"context"
 	"regexp"
 	"strconv"
@@ -13,6 +12,7 @@ import (
 
 	"dht/nodes/nodetest/hosts"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
 	"dht/nodes/tcp/resp"
 )
 
@@ -38,10 +38,10 @@ func TestHosts_FarTransactions(t *testing.T) {
 	var writer sync.WaitGroup
 	defer writer.Wait()
 	defer stop()
-	var near, far outcomes
+	var near, far redistest.Outcomes
 	writer.Go(func() {
 		for pause(ctx, 20*time.Millisecond) {
-			near.count(redis(a, "INCR", key))
+			count(&near, redis(a, "INCR", key))
 		}
 	})
 
@@ -52,7 +52,7 @@ func TestHosts_FarTransactions(t *testing.T) {
 		{"EVAL", script, "2", key, "other", strconv.Itoa(step)},
 	}
 	for _, command := range commands {
-		far.count(redis(c, command...))
+		count(&far, redis(c, command...))
 	}
 
 	if !eventually(t, startTimeout, func(context.Context) bool {
@@ -64,7 +64,7 @@ func TestHosts_FarTransactions(t *testing.T) {
 	}
 	for _, command := range commands {
 		reply := redis(c, command...)
-		if far.count(reply); reply.Kind == '-' {
+		if !count(&far, reply) {
 			t.Errorf("%s: %s", command[0], reply.Text)
 		}
 	}
@@ -72,22 +72,11 @@ func TestHosts_FarTransactions(t *testing.T) {
 	writer.Wait()
 
 	got, _ := strconv.Atoi(string(redis(a, "GET", key).Text))
-	if near.stored == 0 || !near.allows(got%step) || !far.allows(got/step) {
-		t.Errorf("the key is %d, which does not fit the near increments %+v and the far ones %+v", got, near, far)
+	if near.Stored() == 0 || !near.Allows(got%step) || !far.Allows(got/step) {
+		t.Errorf("the key is %d, which does not fit the near increments (%v) and the far ones (%v)", got, &near, &far)
 	}
 }
 
-// outcomes counts the replies to writes.
-type outcomes struct{ stored, unknown int }
-
-func (o *outcomes) count(reply resp.Reply) {
-	switch {
-	case reply.Kind != '-':
-		o.stored++
-	case bytes.HasPrefix(reply.Text, []byte("UNKNOWN")):
-		o.unknown++
-	}
+func count(o *redistest.Outcomes, reply resp.Reply) (stored bool) {
+	return o.Count(string(reply.Kind) + string(reply.Text))
 }
-
-// allows reports whether n of the writes can have been applied.
-func (o outcomes) allows(n int) bool { return n >= o.stored && n <= o.stored+o.unknown }

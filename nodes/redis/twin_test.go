@@ -1,0 +1,82 @@
+package redis_test
+
+import (
+	"context"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/paxos"
+	"dht/nodes/redis/redistest"
+)
+
+// twin is a cluster of three nodes for a test of concurrent writes; see [withStrictTwin].
+type twin struct {
+	*testing.T
+	connect func(node string) *rawClient
+	strict  bool
+}
+
+// withStrictTwin runs test twice. Real time tests safety: a busy machine may leave the outcome of a write unknown, but
+// the data must fit the replies. Virtual time tests progress: with the product's timeouts, every write must be stored.
+func withStrictTwin(t *testing.T, copies events.Copies, test func(twin)) {
+	t.Run("real time", func(t *testing.T) {
+		s := clusterOf(t, copies)
+		test(twin{T: t, connect: func(node string) *rawClient { return connect(t, s.addr(node)) }})
+	})
+	t.Run("virtual time", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			listeners := serveOverPipes(t, copies)
+			test(twin{T: t, connect: func(node string) *rawClient { return listeners[node].connect(t) }, strict: true})
+		})
+	})
+}
+
+// serveOverPipes starts three nodes that have the product's timeouts and no sockets. A node's name is its address.
+func serveOverPipes(t *testing.T, copies events.Copies) map[string]*inMemory {
+	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+	listeners := map[string]*inMemory{}
+	o := redistest.Options{Peers: map[string]string{}, Timeout: paxos.WriteTimeout, Meet: true}
+	for name := range c.Nodes {
+		listeners[name] = newInMemory()
+		o.Peers[name] = name
+	}
+	o.Connect = func(_ context.Context, name string, _ time.Duration) (net.Conn, time.Duration, error) {
+		conn, err := listeners[name].dial()
+		return conn, 0, err
+	}
+
+	for name, l := range listeners {
+		serveOn(t, l, c.Nodes[name], o)
+	}
+	return listeners
+}
+
+// concurrently calls do for the given number of clients at once, spread over all nodes.
+func (c twin) concurrently(clients int, do func(v *rawClient, i int)) {
+	c.Helper()
+	concurrentlyThrough(c.connect, clients, do)
+}
+
+// count adds the reply to a write to o, and reports whether the write was stored. Any error fails the test, except for
+// an unknown outcome in real time.
+func (c twin) count(o *redistest.Outcomes, reply string) (stored bool) {
+	c.Helper()
+	stored = o.Count(reply)
+	excused := !c.strict && redistest.IsUnknown(reply)
+	if !stored && !excused {
+		c.Errorf("a write has failed: %q", reply)
+	}
+	return stored
+}
+
+// wantApplied fails the test unless o allows that n writes were applied, and some were.
+func (c twin) wantApplied(o *redistest.Outcomes, n int) {
+	c.Helper()
+	if o.Stored() == 0 || !o.Allows(n) {
+		c.Errorf("%d writes were applied, but the replies show %v", n, o)
+	}
+}
