@@ -479,6 +479,16 @@ func (c *Conn) Fail(err error) {
 	c.failAndUnlock(err)
 }
 
+// Failed reports whether the connection has failed. That is so before any request learns of it.
+func (c *Conn) Failed() bool {
+	select {
+	case <-c.gone:
+		return true
+	default:
+		return false
+	}
+}
+
 // failAndUnlock is like Fail for a caller that holds mu. It releases mu before it calls the receivers.
 func (c *Conn) failAndUnlock(err error) {
 	if c.err != nil {
