@@ -38,6 +38,17 @@ func (c *Client) LacksHeartbeats() bool { return lacksHeartbeats(c.transport) }
 // MarkDown makes the client believe that a node is down, as when its heartbeats are missing.
 func (c *Client) MarkDown(node string) { c.presence.Unanswered(node, time.Now(), time.Now()) }
 
+// MarkPinged makes the client believe that a ping is in flight on each of its TCP connections.
+func (c *Client) MarkPinged() {
+	c.router.mu.Lock()
+	defer c.router.mu.Unlock()
+	for node, to := range c.router.routes {
+		if to.conn != nil {
+			c.router.pinging[to.conn] = node
+		}
+	}
+}
+
 // RedirectTCP makes the client send its requests for a connected node over wire. It returns when wire is closed.
 func (c *Client) RedirectTCP(node string, wire net.Conn, redirected func()) {
 	conn := c.router.newConn(node)

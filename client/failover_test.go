@@ -94,4 +94,10 @@ func TestFailover_TCPOutlivesTheOnlyServer(t *testing.T) {
 	if got := c.get(cl, "k"); got != "v" {
 		t.Errorf("got %q, want v", got)
 	}
+
+	cl.MarkPinged()
+	for node := range c.up {
+		cl.MarkDown(node)
+	}
+	c.put(cl, "k", "while the links are measured")
 }
