@@ -126,53 +126,55 @@ func TestTCP_CancelledBeforeRequest(t *testing.T) {
 // TestClient_CancelledDuringRequest cancels the context after the request is sent. The outcome of a write is unknown,
 // and a read reports only the cancellation.
 func TestClient_CancelledDuringRequest(t *testing.T) {
-	cause := errors.New("the user went home")
-	for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet, events.OpKeys} {
-		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-		fill(t, newClient(t, p, client.Options{}))
-		p.silent = "linux"
-		ctx, cancel := context.WithCancelCause(t.Context())
-		p.forge = func(sentOp events.Op, _ string) []string {
-			if sentOp == op {
-				cancel(cause)
+	synctest.Test(t, func(t *testing.T) {
+		cause := errors.New("the user went home")
+		for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet, events.OpKeys} {
+			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+			fill(t, newClient(t, p, client.Options{}))
+			p.silent = "linux"
+			ctx, cancel := context.WithCancelCause(t.Context())
+			p.forge = func(sentOp events.Op, _ string) []string {
+				if sentOp == op {
+					cancel(cause)
+				}
+				return nil
 			}
-			return nil
-		}
-		cl := newClient(t, p, client.Options{Timeout: time.Minute})
-		if _, err := cl.Map(ctx); err != nil {
-			t.Fatal(err)
-		}
-		failures := 0
-		checkCancelled := func(call string, err error) {
-			t.Helper()
-			if failures++; !errors.Is(err, context.Canceled) || !errors.Is(err, cause) ||
-				errors.Is(err, events.ErrOwnerOffline) {
-				t.Errorf("%s: %v, want the cancellation and its cause", call, err)
+			cl := newClient(t, p, client.Options{Timeout: time.Minute})
+			if _, err := cl.Map(ctx); err != nil {
+				t.Fatal(err)
 			}
-			if errors.Is(err, events.ErrUnknown) != (call == "put" || call == "delete") {
-				t.Errorf("%s: %v; want unknown for writes only", call, err)
+			failures := 0
+			checkCancelled := func(call string, err error) {
+				t.Helper()
+				if failures++; !errors.Is(err, context.Canceled) || !errors.Is(err, cause) ||
+					errors.Is(err, events.ErrOwnerOffline) {
+					t.Errorf("%s: %v, want the cancellation and its cause", call, err)
+				}
+				if errors.Is(err, events.ErrUnknown) != (call == "put" || call == "delete") {
+					t.Errorf("%s: %v; want unknown for writes only", call, err)
+				}
 			}
-		}
-		switch op {
-		case events.OpPut:
-			_, err := cl.Put(ctx, []byte("l1"), nil)
-			checkCancelled("put", err)
-		case events.OpDelete:
-			_, err := cl.Delete(ctx, []byte("l1"))
-			checkCancelled("delete", err)
-		case events.OpGet:
-			_, err := cl.Get(ctx, []byte("l1"))
-			checkCancelled("get", err)
-		case events.OpKeys:
-			for _, err := range cl.Keys(ctx, "", nil) {
-				checkCancelled("keys", err)
+			switch op {
+			case events.OpPut:
+				_, err := cl.Put(ctx, []byte("l1"), nil)
+				checkCancelled("put", err)
+			case events.OpDelete:
+				_, err := cl.Delete(ctx, []byte("l1"))
+				checkCancelled("delete", err)
+			case events.OpGet:
+				_, err := cl.Get(ctx, []byte("l1"))
+				checkCancelled("get", err)
+			case events.OpKeys:
+				for _, err := range cl.Keys(ctx, "", nil) {
+					checkCancelled("keys", err)
+				}
 			}
+			if failures != 1 {
+				t.Errorf("%s failed %d times, want 1", op, failures)
+			}
+			cancel(nil)
 		}
-		if failures != 1 {
-			t.Errorf("%s failed %d times, want 1", op, failures)
-		}
-		cancel(nil)
-	}
+	})
 }
 
 // TestClient_DeadlineOfTheCaller sets a deadline shorter than the client's timeout. The error reports both the deadline

@@ -692,7 +692,7 @@ func TestNode_DuplicateNameIsRefused(t *testing.T) {
 	cl := c.client()
 	key := c.keyOf("linux", 1)
 	c.put(cl, key, "x")
-	if err := c.tryStart("linux", "linux-again"); !errors.Is(err, events.ErrNameTaken) || !strings.Contains(err.Error(), `"linux"`) {
+	if err := c.refusal("linux", "linux-again"); !errors.Is(err, events.ErrNameTaken) || !strings.Contains(err.Error(), `"linux"`) {
 		t.Errorf("a second linux: %v, want name-taken", err)
 	}
 	if got := c.get(cl, key); got != "x" {
@@ -708,7 +708,7 @@ func TestNode_AnotherMapAtTheSameEpochIsRefused(t *testing.T) {
 	c := newClusterOn(t, example(1, 1), standalone(t).URL())
 	c.kill("mac")
 	c.clusterMap.Nodes[1].Rule = "sha1 % 4 == 0"
-	err := c.tryStart("mac", "mac-elsewhere")
+	err := c.refusal("mac", "mac-elsewhere")
 	if !errors.Is(err, events.ErrStaleMap) || !strings.Contains(err.Error(), "dht apply") {
 		t.Errorf("another map: %v, want stale-map and advice to run dht apply", err)
 	}

@@ -154,6 +154,12 @@ func (c *cluster) tryStart(name, alias string) error {
 	return nil
 }
 
+// refusal is like tryStart for a node that conflicts with the others, and returns why it does not run.
+func (c *cluster) refusal(name, alias string) error {
+	c.t.Helper()
+	return c.hosts.Refusal(c.options(name, alias))
+}
+
 func (c *cluster) options(name, alias string) host.Options {
 	config := c.config(alias)
 	self, err := config.Node(name)

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/client"
@@ -144,17 +145,19 @@ func TestClient_ApplyOnce(t *testing.T) {
 
 // TestClient_StatusSendsOneRequest checks that one info request yields both the nodes' status and the cluster map.
 func TestClient_StatusSendsOneRequest(t *testing.T) {
-	p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-	cl := newClient(t, p, client.Options{})
-	status, err := cl.Status(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	m, err := cl.Map(t.Context())
-	if err != nil || len(status) != 3 || !status[2].Up || m.ID() != p.Map.ID() {
-		t.Errorf("status: %+v of map %v, %v; want three nodes", status, m, err)
-	}
-	if want := []events.Op{events.OpInfo}; !slices.Equal(p.sent, want) {
-		t.Errorf("sent %v, want %v", p.sent, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+		cl := newClient(t, p, client.Options{})
+		status, err := cl.Status(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		m, err := cl.Map(t.Context())
+		if err != nil || len(status) != 3 || !status[2].Up || m.ID() != p.Map.ID() {
+			t.Errorf("status: %+v of map %v, %v; want three nodes", status, m, err)
+		}
+		if want := []events.Op{events.OpInfo}; !slices.Equal(p.sent, want) {
+			t.Errorf("sent %v, want %v", p.sent, want)
+		}
+	})
 }

@@ -9,7 +9,6 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/client"
-	"dht/client/dhttest"
 	"dht/events"
 	"dht/nodes/feed"
 	"dht/nodes/nodetest/needs"
@@ -19,7 +18,7 @@ func TestWatch_NamesTheLimit(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	ctx, cl := t.Context(), dhttest.NewCluster(t, 1).Client()
+	ctx, cl := t.Context(), newCluster(t, oneNodeMap()).client()
 	mirror := must(cl.Mirror(ctx, nil))
 	for range feed.MaxStreams - 1 {
 		_ = must(cl.Watch(ctx, nil))

@@ -23,7 +23,7 @@ func TestClient_WatchByEventsAlone(t *testing.T) {
 	asNode := nats.UserInfo("node", "secret")
 	nodes := hosttest.Cluster(t, oneNodeMap(), o.Servers[0], asNode)
 	c := &cluster{t: t, outside: o.Servers[0]}
-	next, stop := c.watch(c.client(func(own *client.Options) { own.NATS = o.NATS }), "k")
+	next, stop := c.watchWithDoubts(c.client(func(own *client.Options) { own.NATS = o.NATS }), "k")
 	defer stop()
 	writer := c.client(func(o *client.Options) { o.NATS = []nats.Option{asNode} })
 	c.put(writer, "other", "v")

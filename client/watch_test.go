@@ -14,12 +14,27 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/client"
+	"dht/client/cli/host/hosttest"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
 
 // watch starts a watch. next waits for its next change.
 func (c *cluster) watch(cl *client.Client, prefix string) (next func() (client.Change, error), stop func()) {
+	c.t.Helper()
+	return c.watchThrough(hosttest.SkipDoubts, cl, prefix)
+}
+
+// watchWithDoubts is like watch, but also returns the reports that changes may be lost.
+func (c *cluster) watchWithDoubts(cl *client.Client, prefix string) (next func() (client.Change, error), stop func()) {
+	c.t.Helper()
+	return c.watchThrough(func(all changeSeq) changeSeq { return all }, cl, prefix)
+}
+
+type changeSeq = iter.Seq2[client.Change, error]
+
+func (c *cluster) watchThrough(filter func(changeSeq) changeSeq, cl *client.Client, prefix string) (
+	next func() (client.Change, error), stop func()) {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(c.t.Context())
 	c.t.Cleanup(cancel)
@@ -28,7 +43,7 @@ func (c *cluster) watch(cl *client.Client, prefix string) (next func() (client.C
 		c.t.Fatal(err)
 	}
 
-	pull, stop := iter.Pull2(changes)
+	pull, stop := iter.Pull2(filter(changes))
 	return func() (client.Change, error) {
 		c.t.Helper()
 		hang := time.AfterFunc(needs.Patience, cancel)
@@ -49,7 +64,7 @@ func TestClient_Watch(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, oneNodeMap())
 	cl := c.client()
-	next, stop := c.watch(cl.Share(client.Options{}), "eu/")
+	next, stop := c.watch(cl.Share(client.Options{Timeout: needs.Patience}), "eu/")
 	defer stop()
 	put := c.put(cl, "eu/a", "12345")
 	c.put(cl, "us/a", "1")
@@ -137,7 +152,7 @@ func TestClient_WatchCountsLostChanges(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, oneNodeMap())
 	cl := c.client()
-	next, stop := c.watch(cl, "")
+	next, stop := c.watchWithDoubts(cl, "")
 	defer stop()
 	reader, stopReader := c.watch(cl, "end")
 	defer stopReader()
@@ -193,7 +208,7 @@ func TestClient_WatchEndsWithItsContextItsClientOrItsLoop(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.put(cl, "k", "v")
-	for change, err := range changes {
+	for change, err := range hosttest.SkipDoubts(changes) {
 		if err != nil || string(change.Key) != "k" {
 			t.Errorf("got %+v, %v; want the put of k", change, err)
 		}
@@ -237,7 +252,7 @@ func TestClient_WatchReconnects(t *testing.T) {
 	// A node drops a stream that has no listener when a marker is due, which can happen during the quickest reconnect.
 	c.listenToInboxes("mac")
 	c.listenToInboxes("android")
-	next, stop := c.watch(cl, "")
+	next, stop := c.watchWithDoubts(cl, "")
 	defer stop()
 
 	c.kill("linux")
@@ -284,7 +299,7 @@ func TestClient_WatchReconnectsLate(t *testing.T) {
 		o.NATS = []nats.Option{nats.SetCustomDialer(&dialer)}
 	})
 	c.awaitReady(cl)
-	next, stop := c.watch(cl, "")
+	next, stop := c.watchWithDoubts(cl, "")
 	defer stop()
 
 	dialer.off.Store(true)
@@ -322,7 +337,7 @@ func TestClient_WatchOfForgedEvents(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, oneNodeMap())
 	cl := c.client()
-	next, stop := c.watch(cl, "")
+	next, stop := c.watchWithDoubts(cl, "")
 	defer stop()
 	conn, err := nats.Connect(c.urls()[0])
 	if err != nil {
@@ -363,7 +378,7 @@ func TestClient_WatchValues(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		plain, stop := c.watch(cl.Share(client.Options{}), "eu/")
+		plain, stop := c.watch(cl.Share(client.Options{Timeout: needs.Patience}), "eu/")
 		defer stop()
 		next, end := iter.Pull2(changes)
 		defer end()

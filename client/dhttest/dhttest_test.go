@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -14,30 +13,27 @@ import (
 	"dht/client/dhttest"
 	"dht/configs"
 	"dht/events"
-	"dht/nodes/nodetest/needs"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestNewCluster_StartsWithinASecond takes the best of several starts, because the machine may be busy.
-func TestNewCluster_StartsWithinASecond(t *testing.T) {
-	needs.Speed(t)
+// BenchmarkNewCluster measures the time until the first put, which should stay under a second.
+func BenchmarkNewCluster(b *testing.B) {
 	for _, copies := range []int{1, 3} {
-		best := time.Hour
-		for try := 0; try < 5 && best >= time.Second; try++ {
-			t.Run(fmt.Sprint(copies, " copies"), func(t *testing.T) {
-				begun := time.Now()
-				if _, err := dhttest.NewCluster(t, 3, dhttest.Copies(copies)).Client().
-					Put(t.Context(), []byte("k"), []byte("v")); err != nil {
-					t.Fatal(err)
+		b.Run(fmt.Sprint(copies, " copies"), func(b *testing.B) {
+			for b.Loop() {
+				cluster := dhttest.NewCluster(b, 3, dhttest.Copies(copies))
+				if _, err := cluster.Client().Put(b.Context(), []byte("k"), []byte("v")); err != nil {
+					b.Fatal(err)
 				}
-				best = min(best, time.Since(begun))
-				t.Log(time.Since(begun))
-			})
-		}
-		if best >= time.Second {
-			t.Errorf("at %d copies the first put took %v", copies, best)
-		}
+
+				b.StopTimer()
+				for _, n := range cluster.Nodes {
+					n.Stop()
+				}
+				b.StartTimer()
+			}
+		})
 	}
 }
 

@@ -175,6 +175,9 @@ func TestKeys_YetToMove(t *testing.T) {
 
 // DBSIZE is exact over several ranges, also if a first owner has missed a write.
 func TestSize_OfDatabase(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	for _, copies := range []events.Copies{1, 2, 3} {
 		c := nodetest.NewCluster(t, nodetest.Three(1, copies))

@@ -45,6 +45,9 @@ func wantRefusals(t *testing.T, s *servers, want ...string) {
 
 // Keys that begin with "m" have mac as their coordinator, so the transactions of the other nodes are delegated.
 func TestRefusals_AreCountedOnceOnTheClientsNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	const tooLong = "SETRANGE m 1040384 x"
 	for name, c := range map[string]struct {

@@ -13,9 +13,10 @@ import (
 	"dht/nodes/redis/redistest"
 )
 
-// twin is a cluster of three nodes for a test of concurrent writes; see [withStrictTwin].
+// twin is a cluster of three nodes for a test whose results depend on the nodes' speed; see [withStrictTwin].
 type twin struct {
 	*testing.T
+	cluster *nodetest.Cluster
 	connect func(node string) *rawClient
 	strict  bool
 }
@@ -25,19 +26,21 @@ type twin struct {
 func withStrictTwin(t *testing.T, copies events.Copies, test func(twin)) {
 	t.Run("real time", func(t *testing.T) {
 		s := clusterOf(t, copies)
-		test(twin{T: t, connect: func(node string) *rawClient { return connect(t, s.addr(node)) }})
+		dial := func(node string) *rawClient { return connect(t, s.addr(node)) }
+		test(twin{T: t, cluster: s.cluster, connect: dial})
 	})
 	t.Run("virtual time", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			listeners := serveOverPipes(t, copies)
-			test(twin{T: t, connect: func(node string) *rawClient { return listeners[node].connect(t) }, strict: true})
+			c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+			listeners := serveOverPipes(t, c)
+			dial := func(node string) *rawClient { return listeners[node].connect(t) }
+			test(twin{T: t, cluster: c, connect: dial, strict: true})
 		})
 	})
 }
 
-// serveOverPipes starts three nodes that have the product's timeouts and no sockets. A node's name is its address.
-func serveOverPipes(t *testing.T, copies events.Copies) map[string]*inMemory {
-	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+// serveOverPipes serves the nodes of c with the product's timeouts and no sockets. A node's name is its address.
+func serveOverPipes(t *testing.T, c *nodetest.Cluster) map[string]*inMemory {
 	listeners := map[string]*inMemory{}
 	o := redistest.Options{Peers: map[string]string{}, Timeout: paxos.WriteTimeout, Meet: true}
 	for name := range c.Nodes {

@@ -144,7 +144,7 @@ func TestAccess_OrdinaryTLS(t *testing.T) {
 	trusted := x509.NewCertPool()
 	trusted.AppendCertsFromPEM(authority)
 	o := client.Options{Servers: []string{l.NATSAddr()}, TLS: &tls.Config{RootCAs: trusted}, User: "writer",
-		Password: "secret"}
+		Password: "secret", Timeout: needs.Patience}
 	overBus, err := client.Connect(o)
 	if err != nil {
 		t.Fatal(err)
@@ -225,8 +225,7 @@ func TestAccess_UserRemoved(t *testing.T) {
 func TestAccess_Monitor(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
-	conn, err := client.Dial(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "monitor",
-		Password: "secret"})
+	conn, err := client.Dial(l.optionsOf("monitor"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -299,7 +298,7 @@ func TestAccess_WatchValues(t *testing.T) {
 		}
 	}
 	seen := 0
-	for change, err := range changes {
+	for change, err := range hosttest.SkipDoubts(changes) {
 		if err != nil || string(change.Value) != "of alice/x" {
 			t.Errorf("alice sees %q of %q, %v; want only her own key", change.Value, change.Key, err)
 		}

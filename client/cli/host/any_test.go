@@ -31,6 +31,7 @@ type plainClient struct {
 
 func newPlainClient(t *testing.T, o client.Options) plainClient {
 	t.Helper()
+	o.Timeout = needs.Patience
 	conn, err := client.Dial(o)
 	if err != nil {
 		t.Fatal(err)
@@ -41,6 +42,21 @@ func newPlainClient(t *testing.T, o client.Options) plainClient {
 		t.Fatal(err)
 	}
 	return plainClient{t, conn, inbox}
+}
+
+// clientOf is like [dhttest.Cluster.Client], with a timeout that allows for a busy machine.
+func clientOf(t *testing.T, cluster *dhttest.Cluster) *client.Client {
+	t.Helper()
+	o := client.Options{Timeout: needs.Patience}
+	for _, n := range cluster.Nodes {
+		o.Servers = append(o.Servers, n.NATS)
+	}
+	c, err := client.Connect(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close() })
+	return c
 }
 
 func plainClientOf(t *testing.T, n *dhttest.Node) plainClient {
@@ -156,7 +172,7 @@ func TestAny_RolesAndPrefixes(t *testing.T) {
 		t.Fatal(err)
 	}
 	as := func(user string) plainClient {
-		return newPlainClient(t, client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
+		return newPlainClient(t, l.optionsOf(user))
 	}
 	as("writer").want("dht.any.put", `{"key":"k","value":"v"}`, "stored")
 	alice := as("alice")
@@ -261,7 +277,7 @@ func TestAny_MonitorShowsEachRequestOnce(t *testing.T) {
 func TestBus_OneInboxForManyWrites(t *testing.T) {
 	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
 		p := plainClientOf(t, cluster.Nodes[0])
-		m, err := cluster.Client().Map(t.Context())
+		m, err := clientOf(t, cluster).Map(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

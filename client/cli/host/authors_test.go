@@ -21,7 +21,7 @@ import (
 
 func (l securedNode) optionsOf(user string) client.Options {
 	return client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret",
-		Timeout: time.Minute}
+		Timeout: needs.Patience}
 }
 
 func (l securedNode) request(t *testing.T, user, method, path, action string, reply any) {

@@ -22,7 +22,7 @@ func TestExpires_InSeconds(t *testing.T) {
 		p.want("dht.any.update", `{"key":"2","update":"touch","expires":1800000000}`, "400, bad-request")
 		p.want("dht.node.n2.put", put, "bad-request")
 
-		c := cluster.Client()
+		c := clientOf(t, cluster)
 		key := []byte("2")
 		if _, err := c.Put(t.Context(), key, nil, client.ExpireAt(1800000000)); !errors.Is(err, events.ErrBadRequest) {
 			t.Errorf("Put() = %v, want ErrBadRequest", err)

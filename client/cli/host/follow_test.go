@@ -103,7 +103,7 @@ func TestGateway_OmitsValuesAboveMaxPayload(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { hosttest.Close(t, nodes["n"]) })
-	direct, err := client.ConnectTCP(t.Context(), nodes["n"].TCPAddr().String(), client.Options{})
+	direct, err := client.ConnectTCP(t.Context(), nodes["n"].TCPAddr().String(), client.Options{Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func TestGateway_LimitOnMemory(t *testing.T) {
 	for i := range 100 {
 		values[fmt.Sprint("user:", i, strings.Repeat("k", 500))] = "v"
 	}
-	putAll(t, cluster.Client(), values)
+	putAll(t, clientOf(t, cluster), values)
 
 	g := gateway.New(gateway.Options{
 		Node:   "n",

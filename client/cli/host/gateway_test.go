@@ -68,8 +68,8 @@ func TestGateway_ListsEachKeyOnce(t *testing.T) {
 		for i := range 7 {
 			want[fmt.Sprint("a/", i)] = fmt.Sprint(i)
 		}
-		putAll(t, cluster.Client(), want)
-		putAll(t, cluster.Client(), map[string]string{"a": "other", "b/1": "other"})
+		putAll(t, clientOf(t, cluster), want)
+		putAll(t, clientOf(t, cluster), map[string]string{"a": "other", "b/1": "other"})
 
 		p := plainClientOf(t, cluster.Nodes[0])
 		keys, pages := p.list("dht.any.keys", `{"prefix":"a/","limit":3,"values":true,"x-mine":1}`)
@@ -104,7 +104,7 @@ func TestGateway_PagesFitInAMessage(t *testing.T) {
 	text := strings.Repeat("v", 400_000)
 	quotes := strings.Repeat(`"`, 300_000) // twice as long in JSON
 	binary := strings.Repeat("\xff", events.MaxValue)
-	putAll(t, cluster.Client(), map[string]string{"1": text, "2": text, "3": quotes, "4": quotes, "5": binary, "6": "v"})
+	putAll(t, clientOf(t, cluster), map[string]string{"1": text, "2": text, "3": quotes, "4": quotes, "5": binary, "6": "v"})
 
 	keys, _ := plainClientOf(t, cluster.Nodes[0]).list("dht.any.keys", `{"values":true}`)
 	var got []string
@@ -122,6 +122,8 @@ type follower struct {
 	t     *testing.T
 	inbox *nats.Subscription
 	seq   int64
+
+	skippedBehind bool // want has skipped a behind marker, whose current marker is still to come
 }
 
 func (p plainClient) follow(subject, request string) *follower {
@@ -182,18 +184,29 @@ func (f *follower) next() string {
 	return "only heartbeats"
 }
 
+// want reads the given messages. A stream may fall behind and catch up at any time on a busy machine, so it skips those
+// two markers where they are not wanted.
 func (f *follower) want(messages ...string) {
 	f.t.Helper()
-	for _, want := range messages {
-		if got := f.next(); got != want {
-			f.t.Fatalf("got %.100q, want %.100q", got, want)
+	for len(messages) > 0 {
+		got := f.next()
+		switch {
+		case got == messages[0]:
+			messages = messages[1:]
+		case got == "behind":
+			f.skippedBehind = true
+		case got != "current" || !f.skippedBehind:
+			f.t.Fatalf("got %.100q, want %.100q", got, messages[0])
+		}
+		if got == "current" {
+			f.skippedBehind = false
 		}
 	}
 }
 
 func TestGateway_FollowsEachChangeOnce(t *testing.T) {
 	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
-		c := cluster.Client()
+		c := clientOf(t, cluster)
 		putAll(t, c, map[string]string{"a/1": "old", "a/10": "old", "b": "old"})
 		p := plainClientOf(t, cluster.Nodes[0])
 		prefix := p.follow("dht.any.follow", `{"prefix":"a/"}`)
@@ -224,7 +237,7 @@ func TestGateway_NodeDown(t *testing.T) {
 	}
 	t.Parallel()
 	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` })
-	putAll(t, cluster.Client(), map[string]string{"1": "v"})
+	putAll(t, clientOf(t, cluster), map[string]string{"1": "v"})
 	p := plainClientOf(t, cluster.Nodes[0])
 
 	// While a peer is starting, a node that has just started itself leaves the queue group, until its next check.
@@ -253,7 +266,7 @@ func TestGateway_PacesFirstValues(t *testing.T) {
 	cluster := dhttest.NewCluster(t, 1)
 	value := strings.Repeat("v", 1_000_000)
 	for i := range 10 {
-		putAll(t, cluster.Client(), map[string]string{fmt.Sprint(i): value})
+		putAll(t, clientOf(t, cluster), map[string]string{fmt.Sprint(i): value})
 	}
 
 	begun := time.Now()
@@ -317,7 +330,7 @@ func TestGateway_Rights(t *testing.T) {
 		t.Fatal(err)
 	}
 	as := func(user string) plainClient {
-		return newPlainClient(t, client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"})
+		return newPlainClient(t, l.optionsOf(user))
 	}
 	writer, alice := as("writer"), as("alice")
 	writer.want("dht.any.put", `{"key":"alice/k","value":"a"}`+"\n"+`{"key":"k","value":"v"}`, "stored, stored")

@@ -33,7 +33,7 @@ func TestSubscribe_OnlyTheAbsentNodeDisconnects(t *testing.T) {
 	viaLink.Nodes = slices.Clone(config.Nodes)
 	viaLink.Nodes[0].Hub = link.listener.Addr().String()
 	linux, phone := start(t, config, config.Nodes[0]), start(t, &viaLink, config.Nodes[1])
-	c, err := client.Connect(client.Options{Servers: []string{linux.NATSAddr()}})
+	c, err := client.Connect(client.Options{Servers: []string{linux.NATSAddr()}, Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}

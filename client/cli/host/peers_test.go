@@ -12,6 +12,7 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // A Redis client can reach the keys of a node without a TCP address, such as a phone. Its entry node forwards requests
@@ -57,7 +58,7 @@ func TestNode_ForwardsOverTheBus(t *testing.T) {
 // checkForwarding puts, lists and requests the status through the node at addr, which forwards to the other node.
 func checkForwarding(t *testing.T, addr string) {
 	t.Helper()
-	c, err := client.ConnectTCP(t.Context(), addr, client.Options{})
+	c, err := client.ConnectTCP(t.Context(), addr, client.Options{Timeout: needs.Patience})
 	if err != nil {
 		t.Fatal(err)
 	}

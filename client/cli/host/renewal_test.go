@@ -192,8 +192,7 @@ func (ms machines) advance(d time.Duration) {
 }
 
 func TestCertificates_ThreeYearsUntouched(t *testing.T) {
-	t.Parallel()
-	ms := newMachines(t)
+	ms := newSlowMachines(t)
 	// Even root cannot write this certificate, as in a read-only directory.
 	if err := os.Mkdir(filepath.Join(ms.all["b"].config.TLSFolder(), "b.pem.new"), 0o700); err != nil {
 		t.Fatal(err)
@@ -212,8 +211,7 @@ func TestCertificates_ThreeYearsUntouched(t *testing.T) {
 }
 
 func TestCertificates_ExpiredWhileOff(t *testing.T) {
-	t.Parallel()
-	ms := newMachines(t)
+	ms := newSlowMachines(t)
 	ms.stop("c", "phone")
 	ms.advance(300 * day)
 	ms.advance(200 * day)
@@ -244,8 +242,7 @@ func sendCommand(addr net.Addr, config *tls.Config, command, key string) (resp.R
 }
 
 func TestCertificates_BootIn1970(t *testing.T) {
-	t.Parallel()
-	ms := newMachines(t)
+	ms := newSlowMachines(t)
 	ms.stop("c")
 	ms.advance(300 * day) // the peers' certificates now start after every time that c knows
 	ms.all["c"].offset.Store(int64(time.Until(time.Unix(0, 0))))
@@ -261,8 +258,7 @@ func TestCertificates_BootIn1970(t *testing.T) {
 }
 
 func TestRevoke_ClosesConnections(t *testing.T) {
-	t.Parallel()
-	ms := newMachines(t)
+	ms := newSlowMachines(t)
 	ms.use("a")
 	stolen, err := certs.Open(ms.all["c"].config.TLSFolder(), "c")
 	if err != nil {

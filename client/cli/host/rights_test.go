@@ -20,8 +20,7 @@ func TestAccess_RightsChange(t *testing.T) {
 	}
 	t.Parallel()
 	l := newSecured(t)
-	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "alice",
-		Password: "secret"})
+	c, err := client.Connect(l.optionsOf("alice"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,8 +58,7 @@ func TestAccess_RightsChange(t *testing.T) {
 func TestAccess_CountsOnTheBus(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
-	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: "alice",
-		Password: "secret", Timeout: needs.Patience})
+	c, err := client.Connect(l.optionsOf("alice"))
 	if err != nil {
 		t.Fatal(err)
 	}

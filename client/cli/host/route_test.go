@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"dht/client"
 	"dht/client/dhttest"
 	"dht/client/monitor"
 	"dht/events"
@@ -61,8 +60,7 @@ func TestAccess_MonitorBySubject(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	as := func(user string) plainClient {
-		o := client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user, Password: "secret"}
-		return newPlainClient(t, o)
+		return newPlainClient(t, l.optionsOf(user))
 	}
 	alice := as("alice")
 

@@ -7,9 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/nats-io/nats.go"
-
 	"dht/client"
+	"dht/client/cli/host/hosttest"
 	"dht/configs"
 	"dht/events"
 	"dht/nodes/access"
@@ -79,7 +78,7 @@ func TestAccess_WatchByRole(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for change, err := range changes {
+		for change, err := range hosttest.SkipDoubts(changes) {
 			if err != nil || string(change.Key) != want {
 				t.Errorf("the first change for %s is %q, %v", user, change.Key, err)
 			}
@@ -90,8 +89,7 @@ func TestAccess_WatchByRole(t *testing.T) {
 
 func (l securedNode) connect(t *testing.T, user string) *client.Client {
 	t.Helper()
-	c, err := client.Connect(client.Options{Servers: []string{l.NATSAddr()}, TLS: l.tls, User: user,
-		Password: "secret", NATS: []nats.Option{nats.Timeout(needs.Patience)}})
+	c, err := client.Connect(l.optionsOf(user))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -118,12 +116,13 @@ func TestAccess_TellsRefusalsApart(t *testing.T) {
 		{"reader", "alice/k", events.ErrPermission},
 	} {
 		overTCP, err := client.ConnectTCP(t.Context(), l.TCPAddr().String(),
-			client.Options{TLS: l.tls, User: tt.user, Password: "secret"})
+			client.Options{TLS: l.tls, User: tt.user, Password: "secret", Timeout: needs.Patience})
 		if err != nil {
 			t.Fatal(err)
 		}
 		direct := l.connect(t, tt.user)
-		for i, c := range []*client.Client{overTCP, direct.Share(client.Options{Route: client.RouteBroadcast}), direct} {
+		broadcast := direct.Share(client.Options{Route: client.RouteBroadcast, Timeout: needs.Patience})
+		for i, c := range []*client.Client{overTCP, broadcast, direct} {
 			_, err := c.Create(t.Context(), []byte(tt.key), nil)
 			if !errors.Is(err, tt.want) || !errors.Is(err, events.ErrRefused) || events.CodeOf(err) != events.ErrRefused {
 				t.Errorf("%s creates %s on route %d: %v, want the reason %s", tt.user, tt.key, i, err, string(tt.want))

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
@@ -57,6 +58,25 @@ func New(tb testing.TB) *Fixture {
 func (f *Fixture) Open(ctx context.Context, o host.Options) (*host.Node, error) {
 	o.Logger = f.log.With("self", o.Node.Name)
 	return host.Open(ctx, o)
+}
+
+// Refusal opens a node that conflicts with the running ones, and returns why it does not run. On a busy machine they may
+// answer only after its check for conflicts has ended, and it then fails just after its start. In virtual time,
+// TestOpen_RefusesConflicts requires the refusal before the start.
+func (f *Fixture) Refusal(o host.Options) error {
+	f.tb.Helper()
+	n, err := f.Open(f.tb.Context(), o)
+	if err != nil {
+		return err
+	}
+	defer Close(f.tb, n)
+
+	select {
+	case err := <-n.Failed():
+		return err
+	case <-time.After(needs.Patience):
+		return nil
+	}
 }
 
 // Start opens nodes concurrently and adds them to Nodes.

@@ -9,6 +9,7 @@ import (
 	"github.com/nats-io/nats.go"
 
 	"dht/client"
+	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
@@ -19,10 +20,7 @@ import (
 // The tests of package client cannot use NATS in virtual time, because the cluster of the examples runs beside them.
 func TestClient_DoesNotWaitForStoppedOwner(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {
-		s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoSystemAccount: true})
-		must(t, err)
-		s.Start()
-		t.Cleanup(s.Shutdown)
+		s := serverInProcess(t)
 		nodes := hosttest.Cluster(t, events.Cluster{Name: "three", Epoch: 1, Copies: events.EveryMatch,
 			Nodes: []events.Member{{Name: "a", Rule: `prefix "k"`}, {Name: "b", Rule: `prefix "k"`}, {Name: "c", Rule: "otherwise"}}},
 			"nats://127.0.0.1:1", nats.InProcessServer(s))
@@ -43,6 +41,50 @@ func TestClient_DoesNotWaitForStoppedOwner(t *testing.T) {
 			t.Errorf("Put returned %v after %v, want an unknown outcome within 12s", err, took)
 		}
 	})
+}
+
+// A node whose peers answer in time is refused before it starts; compare [hosttest.Fixture.Refusal].
+func TestOpen_RefusesConflicts(t *testing.T) {
+	for name, c := range map[string]struct {
+		rule      string // of the newcomer
+		stopFirst bool   // the process that has its name
+		want      error
+	}{
+		"a name in use":                 {`prefix "k"`, false, events.ErrNameTaken},
+		"another map at the same epoch": {`prefix "x"`, true, events.ErrStaleMap},
+	} {
+		t.Run(name, func(t *testing.T) {
+			needs.VirtualTime(t, func(t *testing.T) {
+				const url = "nats://127.0.0.1:1"
+				inProcess := nats.InProcessServer(serverInProcess(t))
+				clusterMap := events.Cluster{Name: "two", Epoch: 1, Copies: 1,
+					Nodes: []events.Member{{Name: "a", Rule: `prefix "k"`}, {Name: "b", Rule: "otherwise"}}}
+				nodes := hosttest.Cluster(t, clusterMap, url, inProcess)
+				if c.stopFirst {
+					hosttest.Close(t, nodes["a"])
+				}
+
+				config := hosttest.Config(clusterMap, url, t.TempDir())
+				config.Nodes[0].Rule = c.rule
+				n, err := host.Open(t.Context(), host.Options{Config: config, Node: config.Nodes[0],
+					NATS: []nats.Option{inProcess}})
+				if err == nil {
+					hosttest.Close(t, n)
+				}
+				if !errors.Is(err, c.want) {
+					t.Errorf("Open returns %v, want %v", err, c.want)
+				}
+			})
+		})
+	}
+}
+
+func serverInProcess(t *testing.T) *server.Server {
+	s, err := server.NewServer(&server.Options{DontListen: true, NoSigs: true, NoSystemAccount: true})
+	must(t, err)
+	s.Start()
+	t.Cleanup(s.Shutdown)
+	return s
 }
 
 func must(t *testing.T, err error) {
