@@ -50,6 +50,7 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 	}
 
 	d.hosts.Patience = timeout
+	d.patience = timeout
 	if !o.NoRandomize && o.InProcessServer == nil && !o.RetryOnFailedConnect {
 		orderServers(o.Servers)
 		first, err := d.race(ctx, o.Servers, max(cmp.Or(timeout, DefaultTimeout), o.Timeout))
@@ -60,7 +61,9 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 		// Make nats.go dial the winner first, and hand it the connection that is open already.
 		o.Servers[0], o.Servers[first.index] = o.Servers[first.index], o.Servers[0]
 		o.NoRandomize = true
-		d.ready.Store(d.watch(first.conn, first.greeting))
+		winner := d.watch(first.conn, first.greeting)
+		winner.minHandshake = timeout
+		d.ready.Store(winner)
 		defer func() {
 			if unused := d.ready.Swap(nil); unused != nil {
 				_ = unused.Close()
@@ -167,6 +170,7 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 
 // serverLink is the state of the path to the NATS server, across reconnects.
 type serverLink struct {
+	patience   time.Duration // the timeout that the caller of [DialNATS] has set, if any
 	estimate   link.Estimate
 	created    time.Time
 	lastActive atomic.Int64 // when bytes last moved, in nanoseconds since created; known only with [Pings]
