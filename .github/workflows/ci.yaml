@@ -21,11 +21,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [quick, tests long, race, chaos, sim, api systems, clients browser, packages, 386 arm fuzz, accidents windows]
+        parts: [quick, tests long, race, chaos, sim, api systems, clients browser, packages, 386 arm fuzz, accidents windows,
+          search stress]
         tier: ["${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'default' }}"]
         exclude:
           - {tier: default, parts: 386 arm fuzz}
           - {tier: default, parts: accidents windows}
+          - {tier: default, parts: search stress}
     env:
       DHT_TIER: ${{ matrix.tier }}
     container:
