@@ -185,7 +185,7 @@ func (f *follower) next() string {
 }
 
 // want reads the given messages. A stream may fall behind and catch up at any time on a busy machine, so it skips those
-// two markers where they are not wanted.
+// two markers where they are not wanted. The strict twin is TestWatch_NoDoubtInAHealthyCluster, in package hosttest.
 func (f *follower) want(messages ...string) {
 	f.t.Helper()
 	for len(messages) > 0 {

@@ -1,7 +1,10 @@
 package hosttest_test
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
+	"iter"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/events"
+	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -76,6 +80,61 @@ func TestOpen_RefusesConflicts(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// While no node stalls, requests meet the default timeout, a watch reports no loss, and a stream is never behind. In
+// real time, tests wait longer and skip such reports; see [hosttest.SkipDoubts].
+func TestWatch_NoDoubtInAHealthyCluster(t *testing.T) {
+	for _, copies := range []events.Copies{1, 3} {
+		needs.VirtualTime(t, func(t *testing.T) {
+			inProcess := nats.InProcessServer(serverInProcess(t))
+			hosttest.Cluster(t, nodetest.Three(1, copies), "nats://127.0.0.1:1", inProcess)
+			conn, err := nats.Connect("", inProcess)
+			must(t, err)
+			defer conn.Close()
+			cl, err := client.Connect(client.Options{Conn: conn})
+			must(t, err)
+			defer cl.Close()
+
+			changes, err := cl.Watch(t.Context(), nil)
+			must(t, err)
+			nextChange, stop := iter.Pull2(changes)
+			defer stop()
+			nextEvent := follow(t, conn)
+			if got := nextEvent(); got != "current" {
+				t.Fatalf("the stream begins with %q, want current", got)
+			}
+
+			for _, key := range []string{"l", "m", "a"} {
+				time.Sleep(10 * time.Second) // longer than a node may be silent
+				_, err := cl.Put(t.Context(), []byte(key), nil)
+				must(t, err)
+				if change, err, _ := nextChange(); err != nil || string(change.Key) != key {
+					t.Errorf("the watch yields %q, %v; want the put of %s", change.Key, err, key)
+				}
+				if got := nextEvent(); got != "put" {
+					t.Errorf("the stream sends %q, want the put of %s", got, key)
+				}
+			}
+		})
+	}
+}
+
+// follow opens a stream of dht.any.follow. next returns the type of its next message that is no heartbeat.
+func follow(t *testing.T, conn *nats.Conn) (next func() string) {
+	inbox, err := conn.SubscribeSync(conn.NewInbox())
+	must(t, err)
+	must(t, conn.PublishRequest("dht.any.follow", inbox.Subject, nil))
+	return func() string {
+		head := struct{ Event string }{"heartbeat"}
+		for head.Event == "heartbeat" {
+			m, err := inbox.NextMsg(needs.Patience)
+			must(t, err)
+			head.Event = ""
+			must(t, json.NewDecoder(bytes.NewReader(m.Data)).Decode(&head))
+		}
+		return head.Event
 	}
 }
 
