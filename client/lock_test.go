@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest"
 )
 
 func TestClient_Lock(t *testing.T) {
@@ -54,27 +56,29 @@ func TestClient_Lock(t *testing.T) {
 // A deferred Unlock often gets a context whose end is the reason for returning.
 func TestLock_UnlockAfterTheContextHasEnded(t *testing.T) {
 	t.Parallel()
-	cl := newCluster(t, example(1, 3)).client()
-	canceled, cancel := context.WithCancel(t.Context())
-	cancel()
-	expired, cancel := context.WithTimeout(t.Context(), 0)
-	defer cancel()
+	synctest.Test(t, func(t *testing.T) { // because Unlock tries for only two seconds
+		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		expired, cancel := context.WithTimeout(t.Context(), 0)
+		defer cancel()
 
-	for name, contextOf := range map[string]func(*client.Lock) context.Context{
-		"canceled":       func(*client.Lock) context.Context { return canceled },
-		"expired":        func(*client.Lock) context.Context { return expired },
-		"the lock's own": (*client.Lock).Context,
-	} {
-		lock, err := cl.Lock(t.Context(), []byte(name), client.LockOptions{TTL: time.Hour})
-		if err != nil {
-			t.Fatal(err)
-		}
+		for name, contextOf := range map[string]func(*client.Lock) context.Context{
+			"canceled":       func(*client.Lock) context.Context { return canceled },
+			"expired":        func(*client.Lock) context.Context { return expired },
+			"the lock's own": (*client.Lock).Context,
+		} {
+			lock, err := cl.Lock(t.Context(), []byte(name), client.LockOptions{TTL: time.Hour})
+			if err != nil {
+				t.Fatal(err)
+			}
 
-		if err := lock.Unlock(contextOf(lock)); err != nil {
-			t.Errorf("%s: Unlock() = %v", name, err)
+			if err := lock.Unlock(contextOf(lock)); err != nil {
+				t.Errorf("%s: Unlock() = %v", name, err)
+			}
+			if _, err := cl.Get(t.Context(), []byte(name)); !errors.Is(err, events.ErrNotFound) {
+				t.Errorf("%s: after Unlock, Get() = %v, want %v", name, err, events.ErrNotFound)
+			}
 		}
-		if _, err := cl.Get(t.Context(), []byte(name)); !errors.Is(err, events.ErrNotFound) {
-			t.Errorf("%s: after Unlock, Get() = %v, want %v", name, err, events.ErrNotFound)
-		}
-	}
+	})
 }

@@ -1,6 +1,7 @@
 package cli_test
 
 import (
+	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -31,8 +32,9 @@ import (
 //
 // It also hides any cluster file of this machine from the tests.
 func TestMain(m *testing.M) {
-	if name := filepath.Base(os.Args[0]); strings.TrimSuffix(name, ".exe") != "dht" && os.Getenv("DHT_CONFIG") == "" {
-		if err := os.Setenv("DHT_CONFIG", "example"); err != nil {
+	if name := filepath.Base(os.Args[0]); strings.TrimSuffix(name, ".exe") != "dht" {
+		passSignalsOn()
+		if err := os.Setenv("DHT_CONFIG", cmp.Or(os.Getenv("DHT_CONFIG"), "example")); err != nil {
 			panic(err)
 		}
 	}
@@ -45,7 +47,6 @@ func TestScripts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	receiveHangups(t)
 	testscript.Run(t, testscript.Params{
 		Dir:   filepath.Join("testdata", "script"),
 		Setup: func(env *testscript.Env) error { return setup(t, env) },
@@ -71,12 +72,14 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// receiveHangups lets child processes receive SIGHUP even if the tests run under nohup. Children inherit an ignored
-// signal, but not a handled one.
-func receiveHangups(t *testing.T) {
-	hangups := make(chan os.Signal, 1)
-	signal.Notify(hangups, syscall.SIGHUP)
-	t.Cleanup(func() { signal.Stop(hangups) })
+// passSignalsOn lets child processes receive SIGHUP and SIGINT even if the tests run under nohup, or as a script's
+// background job. Children inherit an ignored signal, but not a handled one.
+func passSignalsOn() {
+	for _, s := range []os.Signal{syscall.SIGHUP, os.Interrupt} {
+		if signal.Ignored(s) {
+			signal.Notify(make(chan os.Signal, 1), s)
+		}
+	}
 }
 
 // setup writes three.toml on free ports and makes it the default cluster file;

@@ -99,6 +99,15 @@ func TestMulti_TooLargeAcrossOwners(t *testing.T) {
 
 	s.stopAndMarkDown("android", "mac")
 	v.wantExec("*257 "+strings.Repeat(":2 ", 257), numbered("INCR n%d", 257)...)
+}
+
+// No transaction comes first here. It would release its keys after its reply, and without a quorum the next one would
+// wait for the timeout of that release.
+func TestMulti_SplitWithoutAQuorum(t *testing.T) {
+	t.Parallel()
+	s := fourNodes(t)
+	v := connect(t, s.addr("mac"))
+	s.stopAndMarkDown("android", "mac")
 	s.stopAndMarkDown("windows", "mac")
 	v.wantExec("-OWNEROFFLINE ", numbered("INCR n%d", 257)...)
 }
