@@ -15,6 +15,7 @@ import (
 	"github.com/creack/pty"
 
 	"dht/configs"
+	"dht/nodes/nodetest/needs"
 )
 
 // answer waits for a question, and types keys.
@@ -47,7 +48,7 @@ func TestShell_Asks(t *testing.T) {
 	w.dht("put", "user/a", "1")
 	w.dht("put", "user/می\u200cخواهم", "2") // the line editor refuses such a prompt
 
-	s := w.startInTerminal("NO_COLOR=1", "shell")
+	s := w.startInTerminal("NO_COLOR=1", "shell", "--timeout", needs.Patience.String())
 	for _, no := range []string{"\r", "\x03", "\x04"} {
 		s.answer("> ", "delete --prefix user/a\r")
 		s.answer("[y/N]", no)
