@@ -113,3 +113,9 @@ func reportedDown(infos []events.Info, name string) bool {
 		return i.Node == name || !slices.Contains(i.Down, name)
 	})
 }
+
+// reportedSilent is like reportedDown, but is false for a node that runs and merely does not serve.
+func reportedSilent(infos []events.Info, name string) bool {
+	runs := slices.ContainsFunc(infos, func(i events.Info) bool { return slices.Contains(i.NotServing, name) })
+	return !runs && reportedDown(infos, name)
+}

@@ -32,6 +32,8 @@ type distant struct {
 	remote   string                            // the node that reports being remote
 	old      bool                              // the nodes report neither Remote nor Far
 	frozen   string                            // the node that answers nothing
+	down     string                            // the node that the others report as down
+	refills  bool                              // they also report that it does not serve
 	cutOff   []string                          // the nodes that reach no other owner
 	work     time.Duration                     // processing time of a request for a key
 	syncTime time.Duration                     // the sync time that the nodes report
@@ -135,6 +137,12 @@ func (d *distant) info(name string) []byte {
 			info.Far = append(info.Far, events.FarNode{Node: other, DistanceMS: distance.Milliseconds(),
 				Remote: other == d.remote})
 		}
+	}
+	if d.down != "" && d.down != name {
+		info.Down = []string{d.down}
+	}
+	if d.refills {
+		info.NotServing = info.Down
 	}
 	text, _ := events.EncodeInfo(info)
 	return text
@@ -308,6 +316,24 @@ func TestStatus_QueriesFarNodeOnce(t *testing.T) {
 			t.Errorf("with a deadline, only %s should be down: %+v, %v", first, list, err)
 		}
 	})
+}
+
+// A node that refills counts as down among its peers. Status waits for its answer, but not for that of a silent node.
+func TestStatus_WaitsForANodeThatDoesNotServe(t *testing.T) {
+	for _, refills := range []bool{false, true} {
+		onDistant(t, 3, func(t *testing.T, bus *distant, first string) {
+			bus.trips[first] = time.Second
+			bus.old = true // so the client does not know the distance
+			bus.down = first
+			bus.refills = refills
+
+			list, err := newClient(t, bus, client.Options{}).Status(t.Context())
+			hasAnswered := slices.ContainsFunc(list, func(n client.NodeStatus) bool { return n.Name == first && n.Up })
+			if err != nil || hasAnswered != refills {
+				t.Errorf("refills = %t: Status returns %v, and has the node's answer: %t", refills, err, hasAnswered)
+			}
+		})
+	}
 }
 
 // A load repeats puts that fail for a transient reason. A later item waits until no abandoned put can undo it.

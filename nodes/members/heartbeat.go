@@ -2,9 +2,12 @@ package members
 
 import (
 	"cmp"
+	"maps"
+	"slices"
 	"time"
 
 	"dht/events"
+	"dht/events/presence"
 )
 
 // isLeaf reports whether a node with this heartbeat interval is a leaf. Only a leaf has a longer one than the default.
@@ -16,6 +19,20 @@ func (t *Table) Up(name string, now time.Time) bool { return t.presence.Up(name,
 
 // Down returns the nodes that are not up, in map order.
 func (t *Table) Down(now time.Time) []string { return t.presence.Down(now) }
+
+// NotServing returns the nodes that have recently reported that they are refilling or unavailable, sorted by name.
+func (t *Table) NotServing(now time.Time) (names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for name, m := range t.members {
+		isRecent := func(heard time.Time) bool { return now.Sub(heard) < presence.UpFor(m.beatInterval) }
+		if !m.serves && slices.ContainsFunc(slices.Collect(maps.Values(m.heard)), isRecent) {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
 
 // Silence returns the time since a node's last message, or zero if there was none.
 func (t *Table) Silence(name string, now time.Time) time.Duration {
