@@ -133,6 +133,42 @@ func TestOpen_RunsElsewhere(t *testing.T) {
 	}
 }
 
+// A second process that misses a busy first one would advise moving the first one's data directory.
+func TestOpen_RunsElsewhereAndIsBusy(t *testing.T) {
+	if testing.Short() {
+		t.Skip("outlasts a timeout")
+	}
+	t.Parallel()
+	l := newSecured(t)
+	files, err := certs.Open(l.config.TLSFolder(), "linux")
+	if err != nil {
+		t.Fatal(err)
+	}
+	busy, err := tls.Listen("tcp", "127.0.0.1:0", files.Server())
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	var serving sync.WaitGroup
+	defer serving.Wait()
+	defer busy.Close()
+	serving.Go(func() {
+		if conn, err := busy.Accept(); err == nil {
+			defer conn.Close()
+			time.Sleep(1500 * time.Millisecond)
+			_, _ = io.Copy(io.Discard, conn) // the first read answers the handshake
+		}
+	})
+
+	second := l.config.Nodes[0]
+	second.Data = t.TempDir()
+	second.TCP = busy.Addr().String()
+	n, err := host.Open(t.Context(), host.Options{Config: l.config, Node: second})
+	if !errors.Is(err, events.ErrNameTaken) {
+		t.Errorf("a second process: got %v, %v; want name-taken", n, err)
+	}
+}
+
 // TestAccess_OrdinaryTLS checks that a program needs only ca.pem and a password, with standard host name verification.
 func TestAccess_OrdinaryTLS(t *testing.T) {
 	t.Parallel()
