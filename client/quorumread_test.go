@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"errors"
 	"net"
 	"strconv"
 	"sync"
@@ -112,8 +113,12 @@ func withScriptedOwnersOf(t *testing.T, layout events.Cluster) (*client.Client, 
 	names := m.Names(m.Owners([]byte("k"), nil))
 	for _, name := range names {
 		c.until(func() bool {
-			c.put(cl, c.keyOf(name, 0), "v")
-			return cl.HasTCPTo(name)
+			// The put only makes the client dial. At every-match, an owner that stalls leaves its outcome unknown.
+			_, err := cl.Put(t.Context(), []byte(c.keyOf(name, 0)), []byte("v"))
+			if err != nil && !errors.Is(err, events.ErrUnknown) {
+				t.Fatal(err)
+			}
+			return err == nil && cl.HasTCPTo(name)
 		}, "the client does not connect to "+name)
 	}
 

@@ -105,7 +105,7 @@ func TestStart_TLSAndUsers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := client.Options{Servers: c.Servers(), TLS: files.Client()}
+	o := client.Options{Servers: c.Servers(), TLS: files.Client(), Timeout: needs.Patience}
 	if _, err := client.Connect(o); !errors.Is(err, events.ErrRefused) {
 		t.Errorf("a client without a login: %v, want refused", err)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/paxos"
 	"dht/nodes/peers"
 )
@@ -412,6 +413,7 @@ func (p erratic) Send(op events.Op, reqs []events.Request, done func([]events.An
 func TestBundle_ConcurrentCallers(t *testing.T) {
 	r := newReplicas(t, 3)
 	r.proposers["linux"].HotFor = -time.Minute
+	r.proposers["linux"].Timeout = needs.Patience
 	r.proposers["linux"].Peer = func(name string) peers.Peer { return erratic{direct{r.Nodes[name], &r.cut}} }
 
 	var callers sync.WaitGroup

@@ -12,6 +12,12 @@ func PollingEvery(d time.Duration, o Options) Options {
 	return o
 }
 
+// WaitingFor returns o with another timeout for requests to other nodes.
+func WaitingFor(d time.Duration, o Options) Options {
+	o.peerTimeout = d
+	return o
+}
+
 // DelayVerb makes an idle node answer a verb only once release is closed.
 func DelayVerb(n *Node, verb string, release <-chan struct{}) {
 	handler := n.verbs.handlers[verb]

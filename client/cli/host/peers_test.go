@@ -33,7 +33,7 @@ func TestNode_ForwardsOverTheBus(t *testing.T) {
 	c.Nodes[0].TCP = listener.Addr().String()
 	for i, o := range []host.Options{{TCP: listener}, {}} {
 		o.Config, o.Node = c, c.Nodes[i]
-		n, err := host.Open(t.Context(), o)
+		n, err := host.Open(t.Context(), host.WaitingFor(needs.Patience, o))
 		if err != nil {
 			t.Fatal(err)
 		}

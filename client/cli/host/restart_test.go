@@ -11,12 +11,13 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // increment adds one to a counter, with a request that is marked as resent.
 func increment(t *testing.T, n *host.Node, id string) events.Answer {
 	t.Helper()
-	conn, err := nats.Connect(n.NATSAddr())
+	conn, err := nats.Connect(n.NATSAddr(), nats.Timeout(needs.Patience))
 	if err != nil {
 		t.Fatal(err)
 	}
