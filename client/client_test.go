@@ -692,7 +692,8 @@ func TestNode_DuplicateNameIsRefused(t *testing.T) {
 	cl := c.client()
 	key := c.keyOf("linux", 1)
 	c.put(cl, key, "x")
-	if err := c.refusal("linux", "linux-again"); !errors.Is(err, events.ErrNameTaken) || !strings.Contains(err.Error(), `"linux"`) {
+	err := c.refusal("linux", "linux-again")
+	if !errors.Is(err, events.ErrNameTaken) || !strings.Contains(err.Error(), `"linux"`) {
 		t.Errorf("a second linux: %v, want name-taken", err)
 	}
 	if got := c.get(cl, key); got != "x" {

@@ -155,8 +155,8 @@ func TestOpen_RunsElsewhereAndIsBusy(t *testing.T) {
 	serving.Go(func() {
 		if conn, err := busy.Accept(); err == nil {
 			defer conn.Close()
-			time.Sleep(1500 * time.Millisecond)
-			_, _ = io.Copy(io.Discard, conn) // the first read answers the handshake
+			time.Sleep(1500 * time.Millisecond) // the slowness under test, longer than an ordinary start waits
+			_, _ = io.Copy(io.Discard, conn)    // the first read answers the handshake
 		}
 	})
 

@@ -104,7 +104,8 @@ func TestGateway_PagesFitInAMessage(t *testing.T) {
 	text := strings.Repeat("v", 400_000)
 	quotes := strings.Repeat(`"`, 300_000) // twice as long in JSON
 	binary := strings.Repeat("\xff", events.MaxValue)
-	putAll(t, clientOf(t, cluster), map[string]string{"1": text, "2": text, "3": quotes, "4": quotes, "5": binary, "6": "v"})
+	putAll(t, clientOf(t, cluster),
+		map[string]string{"1": text, "2": text, "3": quotes, "4": quotes, "5": binary, "6": "v"})
 
 	keys, _ := plainClientOf(t, cluster.Nodes[0]).list("dht.any.keys", `{"values":true}`)
 	var got []string

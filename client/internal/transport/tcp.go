@@ -247,7 +247,7 @@ func (t *TCP) Connection(size int) *EntryConn {
 		slot = &t.second
 	}
 
-	// A failed connection keeps its slot until its goroutine has ended, which may be after its requests were retried.
+	// A failed connection keeps its slot until its goroutine returns, which may be after its requests were retried.
 	if *slot != nil && !(*slot).Failed() {
 		return *slot
 	}

@@ -8,7 +8,7 @@ import (
 	"dht/nodes/tcp/mux"
 )
 
-// A request that fails with its connection is sent again at once, before the goroutine of that connection has ended.
+// A request that fails with its connection is sent again at once, before the goroutine of that connection returns.
 func TestTCP_ReplacesAFailedConnection(t *testing.T) {
 	broken := &EntryConn{Conn: mux.New()}
 	tcp := &TCP{conn: broken}

@@ -61,7 +61,7 @@ func (f *Fixture) Open(ctx context.Context, o host.Options) (*host.Node, error) 
 }
 
 // Refusal opens a node that conflicts with the running ones, and returns why it does not run. On a busy machine they
-// may answer only after its check for conflicts has ended, and it then fails just after its start. In virtual time,
+// may answer only after its check for conflicts has timed out. It then fails just after its start. In virtual time,
 // TestOpen_RefusesConflicts requires the refusal before the start.
 func (f *Fixture) Refusal(o host.Options) error {
 	f.tb.Helper()
