@@ -39,8 +39,8 @@ const (
 //   - The user has named no directory, and the last one has data. So has the default directory, or the one that the
 //     node used before the last.
 //   - The user has named no directory, and the last one has no data, as when its disk is not mounted. The default
-//     directory, which the node used before, has data. That may be an outdated copy, or the data may have been moved
-//     back. Other nodes may have no copies by which to tell.
+//     directory has data, and the node has changed directories before. That data may be an outdated copy, or it may
+//     have been moved back. The other nodes cannot always tell: they may be off, or have outdated copies themselves.
 //   - The user has named a directory without data, and the last one may hold the only copy of some keys.
 //
 // The user names a directory with --data, or with data in the cluster file. Either sets n.Data.
@@ -63,7 +63,7 @@ func FindMove(c *configs.Config, n configs.Node) *Move {
 	competes := func(dir string) bool { return hasDataOf(c, dir) && !isSameDir(dir, last) }
 	switch dir := c.DefaultDataFolder(n); {
 	case !hasDataOf(c, last):
-		if isSameDir(machine.Previous, dir) && competes(dir) && hasOnlyCopies(c, dir) {
+		if machine.Previous != "" && competes(dir) {
 			return &Move{node: n.Name, last: last, other: dir, kind: lastIsEmpty}
 		}
 	case competes(dir):

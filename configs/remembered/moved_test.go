@@ -96,3 +96,29 @@ func TestFindMove(t *testing.T) {
 		})
 	}
 }
+
+func TestFindMove_DefaultDirectoryMayBeOutdated(t *testing.T) {
+	root := t.TempDir()
+	t.Cleanup(xdg.Reload)
+	t.Setenv("XDG_DATA_HOME", root)
+	xdg.Reload()
+
+	c := &configs.Config{Name: "home", File: filepath.Join(root, "cluster.toml"), TLS: "tls", Copies: 3}
+	n := configs.Node{Name: "pi"}
+	dir := c.DefaultDataFolder(n)
+	err := errors.Join(os.MkdirAll(dir, 0o700),
+		os.WriteFile(filepath.Join(dir, "node.json"), []byte(`{"maps":[{"copies":3}]}`), 0o600))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	// The node has left the default directory for a disk that is not mounted, directly or by way of another disk.
+	for _, previous := range []string{dir, filepath.Join(root, "old disk")} {
+		if err := c.SaveMachine("pi", configs.Machine{Data: filepath.Join(root, "disk"), Previous: previous}); err != nil {
+			t.Fatal(err)
+		}
+		if move := remembered.FindMove(c, n); move == nil || !strings.Contains(move.Problem(), "although pi last ran") {
+			t.Errorf("after a run in %s, got %+v, want a refusal", previous, move)
+		}
+	}
+}
