@@ -95,6 +95,8 @@ func (s *Simulation) quietUntil() time.Duration {
 	end := faultPeriod + quietPeriod + 4*s.params.stall
 	if s.hasFarParties() {
 		end += quietPeriod / 2
+		// Each renewed key may leave a tombstone that a far node compares with every other node, several times.
+		end += time.Duration(s.params.renewals) * 10 * time.Second
 	}
 	return end
 }

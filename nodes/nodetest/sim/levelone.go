@@ -18,8 +18,9 @@ func RunLevelOne(seed uint64, trace io.Writer) Result {
 	// cutFor is the mean length of a partition. It exceeds renewalTTL, so that the first value can expire meanwhile.
 	s.params.cutFor = 5 * time.Second
 	s.params.faultEvery = pick(s, time.Second, 3*time.Second)
+	s.params.renewals = 8
 
-	renewals := make([]renewal, 8)
+	renewals := make([]renewal, s.params.renewals)
 	for i := range renewals {
 		renewals[i] = renewal{Simulation: s, key: fmt.Sprint("r", i)}
 		s.after(s.upTo(faultPeriod), renewals[i].start)
