@@ -66,6 +66,7 @@ func TestScripts(t *testing.T) {
 			"issue":       issueCertificate,
 			"request":     natsRequest,
 			"needs":       needsPrograms,
+			"joinports":   joinPorts,
 		},
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
@@ -110,6 +111,12 @@ type testKey struct{}
 // needs PROGRAM… skips the script if a program is not installed.
 func needsPrograms(ts *testscript.TestScript, _ bool, names []string) {
 	needs.Programs(ts.Value(testKey{}).(testscript.T), names...)
+}
+
+// joinports reserves the ports that dht node --join chooses, until the script ends.
+func joinPorts(ts *testscript.TestScript, _ bool, _ []string) {
+	lock := needs.JoinPorts(ts.Value(testKey{}).(testscript.T))
+	ts.Defer(func() { _ = lock.Close() })
 }
 
 // cert FILE writes a self-signed certificate for 127.0.0.1, and its key.

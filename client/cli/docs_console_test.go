@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -31,6 +32,11 @@ func TestManual_Console(t *testing.T) {
 		}
 		total += len(commands)
 		t.Run(page, func(t *testing.T) {
+			if slices.ContainsFunc(commands, func(c transcript) bool { return strings.Contains(c.line, "--join") }) {
+				lock := needs.JoinPorts(t)
+				t.Cleanup(func() { _ = lock.Close() })
+			}
+
 			r := newReader(t)
 			if !isUp(commands[0].line) {
 				r.start(transcript{"dht up", "Ready."})

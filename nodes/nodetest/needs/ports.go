@@ -38,6 +38,22 @@ func Ports(tb testing.TB, n int) (first int) {
 	return 0
 }
 
+// JoinPorts reserves the ports among which dht node --join chooses, until the result is closed. Such a node takes the
+// first free ones after the defaults, so it could otherwise take those of another test's node that is restarting.
+// JoinPorts waits for any other test that has them, in any process.
+func JoinPorts(t T) io.Closer {
+	var lock net.PacketConn
+	var err error
+	Poll(10*Patience, func() bool { // several tests may be ahead of this one
+		lock, err = net.ListenPacket("udp", loopback(4222))
+		return err == nil
+	})
+	if err != nil {
+		t.Fatal("reserve the ports of joining nodes:", err)
+	}
+	return lock
+}
+
 // lockPorts reserves up to n ports, and stops at the first one that is in use.
 func lockPorts(first, n int) (locks []io.Closer) {
 	for port := first; port < first+n; port++ {
