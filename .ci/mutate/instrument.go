@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"go/ast"
-	"go/parser"
 	"go/token"
 	"os"
 	"path/filepath"
@@ -31,9 +30,13 @@ type mutant struct {
 const switchSource = `package mutant
 
 import (
+	"cmp"
 	"os"
+	"reflect"
+	"slices"
 	"strconv"
 	"sync/atomic"
+	"time"
 )
 
 var (
@@ -51,6 +54,29 @@ func On(id int) bool {
 
 func False[T ~bool](id int, v T) T { return v && T(!On(id)) }
 func True[T ~bool](id int, v T) T  { return v || T(On(id)) }
+
+func Zero(id int, d time.Duration) time.Duration {
+	if d != 0 && On(id) {
+		return 0
+	}
+	return d
+}
+
+func Max[T cmp.Ordered](id int, args ...T) T         { return reduce(id, slices.Max(args), args...) }
+func Min[T cmp.Ordered](id int, args ...T) T         { return reduce(id, slices.Min(args), args...) }
+func Or[T any](id int, f func(...T) T, args ...T) T  { return reduce(id, f(args...), args...) }
+func Later[T any](id int, f func(T, T) T, a, b T) T { return reduce(id, f(a, b), a, b) }
+
+func reduce[T any](first int, result T, args ...T) T {
+	for i, arg := range args {
+		id := first + i
+		matters := id == active || trace != nil && !seen[id].Load()
+		if matters && !reflect.DeepEqual(arg, result) && On(id) {
+			return arg
+		}
+	}
+	return result
+}
 `
 
 // switchDir is where that package seems to be, below the root of the module.
@@ -71,8 +97,16 @@ func writeOverlay(o options, work string) (all []*mutant, err error) {
 	}
 
 	sources := map[string][]byte{}
+	packages := map[string]*checkedPackage{}
 	for _, file := range files {
-		in := &instrumenter{file: file, mutants: all}
+		dir := filepath.Dir(file)
+		if packages[dir] == nil {
+			if packages[dir], err = loadPackage(dir); err != nil {
+				return nil, err
+			}
+		}
+
+		in := &instrumenter{checkedPackage: packages[dir], file: file, mutants: all}
 		if o.since != "" {
 			if in.isNew, err = newLines(o.since, file); err != nil {
 				return nil, err
@@ -137,16 +171,18 @@ var (
 	plumbing = regexp.MustCompile(
 		`^(panic|close|cancel)\(|\.(R?Lock|R?Unlock|Wait|Debug|Info|Warn|Error|Stop)\(|\.Done\(\)`)
 	errCheck = regexp.MustCompile(`^err [!=]= nil$`)
+	// The arguments of these functions appear only in messages.
+	formatting = regexp.MustCompile(`^(fmt|prose|slog)\.`)
 )
 
 // instrumenter adds a switch for each mutant to one file. It keeps every token on its line.
 type instrumenter struct {
+	*checkedPackage
 	file    string
 	isNew   map[int]bool // the lines to mutate; nil for all
 	mutants []*mutant    // also those of earlier files
 
 	source        []byte
-	positions     *token.FileSet
 	before, after map[int]string // the text to insert, by the offset of a node's start or end
 }
 
@@ -156,10 +192,9 @@ func (in *instrumenter) instrument(switchPath string) (_ []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	in.positions = token.NewFileSet()
-	tree, err := parser.ParseFile(in.positions, in.file, in.source, 0)
-	if err != nil {
-		return nil, err
+	tree := in.files[in.file]
+	if tree == nil {
+		return nil, fmt.Errorf("%s is a test, or is not built for this system", in.file)
 	}
 
 	in.before = map[int]string{}
@@ -184,6 +219,9 @@ func (in *instrumenter) visit(n ast.Node) bool {
 		return n.Tok != token.CONST
 	case *ast.IfStmt:
 		in.neverTrue(n.Cond)
+		in.dropCall(n.Init)
+	case *ast.CallExpr:
+		in.mutateCall(n)
 	case *ast.SwitchStmt:
 		for _, clause := range n.Body.List {
 			for _, cond := range clause.(*ast.CaseClause).List {
@@ -223,17 +261,32 @@ func (in *instrumenter) skipEach(list []ast.Stmt) {
 	}
 }
 
-// add wraps n in open and end. open is a format for the ID of the new mutant.
+// add adds a mutant that wraps n in open and end. open is a format for its ID.
 func (in *instrumenter) add(n ast.Node, effect, open, end string) {
-	line := in.positions.Position(n.Pos()).Line
-	isOld := in.isNew != nil && !in.isNew[line]
-	if isOld || errCheck.MatchString(in.text(n)) {
-		return
+	if in.isChosen(n) && !errCheck.MatchString(in.text(n)) {
+		in.wrap(n, in.record(n, effect), open, end)
 	}
+}
 
-	m := &mutant{id: len(in.mutants) + 1, file: in.file, line: line, change: fmt.Sprintf("`%.90s` %s", in.text(n), effect)}
+// isChosen reports whether n begins on a line that is to be mutated.
+func (in *instrumenter) isChosen(n ast.Node) bool {
+	return in.isNew == nil || in.isNew[in.positions.Position(n.Pos()).Line]
+}
+
+// record lists a new mutant of n, and returns its ID.
+func (in *instrumenter) record(n ast.Node, effect string) int {
+	m := &mutant{
+		id:     len(in.mutants) + 1,
+		file:   in.file,
+		line:   in.positions.Position(n.Pos()).Line,
+		change: fmt.Sprintf("`%.90s` %s", in.text(n), effect),
+	}
 	in.mutants = append(in.mutants, m)
-	in.before[in.offset(n.Pos())] += fmt.Sprintf(open, m.id)
+	return m.id
+}
+
+func (in *instrumenter) wrap(n ast.Node, id int, open, end string) {
+	in.before[in.offset(n.Pos())] += fmt.Sprintf(open, id)
 	in.after[in.offset(n.End())] = end + in.after[in.offset(n.End())]
 }
 

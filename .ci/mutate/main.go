@@ -11,15 +11,18 @@
 //   - A condition, or one term of ||, is never true.
 //   - One term of && is always true.
 //   - A call, or an assignment to a field or an element, is skipped.
+//   - The function in "if err := f(); …" is not called.
+//   - A call of max, min, cmp.Or or times.Later is always one of its arguments.
+//   - A call gets 0 for a duration.
 //
-// Plain err != nil, the call in "if err := f(); …", locks and logging are not mutated.
+// Plain err != nil, locks and logging are not mutated.
 //
 // All mutants are compiled into one build of each package's tests, through an overlay, so the tree is not changed. Each
 // test first runs alone, which shows the mutants that would change something in it. A mutant then meets only those
 // tests, the quickest first, until one fails or the budget is used up. A hang counts as caught, so a starved machine
 // flatters the result.
 //
-// A mutant of code that deletes files may delete other files than it should. Mutate only the core, whose tests use
+// A mutant of code that deletes files may delete other files than it should. Mutate only code whose tests use
 // temporary directories.
 package main
 
@@ -30,6 +33,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"sync"
@@ -42,6 +46,7 @@ type options struct {
 	tests   []string // further directories whose tests count
 	since   string
 	only    string
+	match   string
 	long    bool
 	sample  int
 	seed    uint64
@@ -53,6 +58,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.since, "since", "", "only lines that were added after this `commit`, in files that git knows")
 	flag.StringVar(&o.only, "only", "", "only the mutants that an earlier run has listed in this `file`")
+	flag.StringVar(&o.match, "match", "", "only the mutants whose description matches this `regexp`")
 	tests := flag.String("tests", "", "further `packages` whose tests count, separated by commas")
 	flag.BoolVar(&o.long, "long", false, "run the tests without -short")
 	flag.IntVar(&o.sample, "sample", 0, "try only this many mutants, drawn at random")
@@ -114,9 +120,14 @@ func run(o options, out, log io.Writer) error {
 	return nil
 }
 
-// choose applies -only and -sample.
+// choose applies -match, -only and -sample.
 func choose(o options, all []*mutant) ([]*mutant, error) {
-	chosen := slices.Clone(all)
+	pattern, err := regexp.Compile(o.match)
+	if err != nil {
+		return nil, fmt.Errorf("-match: %w", err)
+	}
+	chosen := slices.DeleteFunc(slices.Clone(all), func(m *mutant) bool { return !pattern.MatchString(m.change) })
+
 	if o.only != "" {
 		list, err := os.ReadFile(o.only)
 		if err != nil {

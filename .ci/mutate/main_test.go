@@ -90,3 +90,66 @@ func TestRun(t *testing.T) {
 		t.Errorf("the source was changed to\n%s", source)
 	}
 }
+
+const timerSource = `package timer
+
+import (
+	"cmp"
+	"time"
+)
+
+var due time.Time
+
+func set(d time.Duration) error {
+	due = time.Time{}.Add(d)
+	return nil
+}
+
+func Start(d time.Duration) error {
+	if err := set(max(cmp.Or(d, time.Hour), 1)); err != nil {
+		return err
+	}
+	return nil
+}
+`
+
+// timerTest passes no negative duration.
+const timerTest = `package timer
+
+import (
+	"testing"
+	"time"
+)
+
+func TestStart(t *testing.T) {
+	if Start(0) != nil || due.Sub(time.Time{}) != time.Hour || Start(time.Minute) != nil {
+		t.Fail()
+	}
+}
+`
+
+func TestRun_Calls(t *testing.T) {
+	t.Chdir(t.TempDir())
+	module := fstest.MapFS{
+		"go.mod":              {Data: []byte("module house\n\ngo 1.24\n")},
+		"timer/timer.go":      {Data: []byte(timerSource)},
+		"timer/timer_test.go": {Data: []byte(timerTest)},
+	}
+	if err := os.CopyFS(".", module); err != nil {
+		t.Fatal(err)
+	}
+
+	for match, want := range map[string]string{
+		"is not called": "timer: 1 caught, 0 survived, 0 unreached, 0 undecided\n",
+		"gets 0":        "timer: 2 caught, 0 survived, 0 unreached, 0 undecided\n",
+		"is always": "timer/timer.go:16: unreached: `max(cmp.Or(d, time.Hour), 1)` is always `cmp.Or(d, time.Hour)`\n" +
+			"timer/timer.go:16: survived: `cmp.Or(d, time.Hour)` is always `time.Hour`\n" +
+			"timer: 2 caught, 1 survived, 1 unreached, 0 undecided\n",
+	} {
+		var out strings.Builder
+		o := options{targets: []string{"timer"}, match: match, budget: time.Hour, jobs: 1}
+		if err := run(o, &out, io.Discard); err != nil || out.String() != want {
+			t.Errorf("%s: got the error %v and\n%swant\n%s", match, err, &out, want)
+		}
+	}
+}
