@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"testing"
+	"time"
 
 	"dht/client"
 	"dht/events"
@@ -69,5 +70,26 @@ func TestClient_DumpOfCopies(t *testing.T) {
 	c.kill("mac")
 	if err := dump("linux and mac"); !errors.Is(err, events.ErrOwnerOffline) {
 		t.Errorf("without a majority: %v, want owner-offline", err)
+	}
+}
+
+// An owner that has missed a delete still lists the key. A dump must not bring it back.
+func TestClient_DumpOmitsAKeyThatOneOwnerStillHas(t *testing.T) {
+	t.Parallel()
+	c := newOverTCP(t, example(1, 3))
+	cl := c.client("linux", client.Options{Timeout: time.Minute})
+	clock := events.NewClock(func() time.Time { return time.Now().Add(time.Second) })
+	value := events.Request{Key: []byte("k"), Value: []byte("v"), Version: clock.Next()}
+	tombstone := events.Request{Key: []byte("k"), Deleted: true, Version: clock.Next()}
+	for name, r := range map[string]events.Request{"linux": value, "mac": tombstone, "android": tombstone} {
+		status := make(chan events.Status, 1)
+		c.Nodes[name].Do(events.OpAccept, []events.Request{r}, func(a []events.Answer) { status <- a[0].Status })
+		if got := <-status; got != events.StatusStored {
+			t.Fatalf("%s answers %s", name, got)
+		}
+	}
+
+	for item, err := range cl.Dump(t.Context(), "", nil) {
+		t.Errorf("the dump has %+v, %v; want nothing", item, err)
 	}
 }

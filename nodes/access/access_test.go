@@ -261,3 +261,11 @@ func TestUsers_TimingDoesNotRevealNames(t *testing.T) {
 		t.Errorf("bob is rejected after %v and an unknown user after %v, want similar times", bob, unknown)
 	}
 }
+
+// A NATS server knows a user with a key only by that key, so it needs the key to disconnect a removed user.
+func TestUsers_ReplaceReportsTheKey(t *testing.T) {
+	users := access.NewUsers([]access.Account{{User: access.User{Name: "robot", Role: access.Reader}, Nkey: "UKEY"}})
+	if removed := users.Replace(nil); !removed["UKEY"] {
+		t.Errorf("Replace() = %v, want the key among them", removed)
+	}
+}

@@ -288,3 +288,17 @@ func TestVote_TracksIntents(t *testing.T) {
 		t.Errorf("the stale intents are %q, want l1", stale)
 	}
 }
+
+// The next ballot that an accept promises holds after a crash too, because its proposer will skip the prepare.
+func TestVote_KeepsPromiseOfNextBallot(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 3))
+	r := ballot("l1", b.versionAt(0), "x")
+	r.Next = b.versionAt(time.Minute)
+	if !b.one(events.OpAccept, r).Next {
+		t.Fatal("the next ballot is not promised")
+	}
+
+	rival := ballot("l1", b.versionAt(59*time.Second), "rival")
+	b.crash()
+	b.want(b.one(events.OpAccept, rival), events.StatusSuperseded, "")
+}

@@ -67,3 +67,27 @@ func TestLease_EndsAtOnceAfterSleep(t *testing.T) {
 		}
 	})
 }
+
+// The key may get its TTL as soon as the write is sent, so a slow reply leaves the holder less time.
+func TestLease_CountsFromTheSending(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		start := time.Now()
+		key := lease.Key{
+			Get: func(context.Context) ([]byte, events.Version, bool, error) {
+				return nil, events.Version{}, false, events.ErrNotFound
+			},
+			Put: func(context.Context, []byte, events.Version) (events.Version, error) {
+				time.Sleep(4 * time.Second)
+				return events.Version{1}, nil
+			},
+		}
+		l, err := lease.Acquire(t.Context(), key, lease.Options{TTL: 10 * time.Second,
+			Elapsed: func() time.Duration { return time.Since(start) }})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if left := l.Remaining(); left > 6*time.Second {
+			t.Errorf("the holder counts on %v, but the key can expire in 6s", left)
+		}
+	})
+}

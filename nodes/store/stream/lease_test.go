@@ -313,3 +313,30 @@ func TestLease_RenewedWhileConfirming(t *testing.T) {
 		must(t, errors.Join(err, j.Ready()))
 	})
 }
+
+// slowAck is a connection that calls meanwhile between a write and its acknowledgment.
+type slowAck struct {
+	jetstream.JetStream
+	meanwhile func()
+}
+
+func (js slowAck) PublishMsg(ctx context.Context, m *nats.Msg, o ...jetstream.PublishOpt) (*jetstream.PubAck, error) {
+	defer js.meanwhile()
+	return js.JetStream.PublishMsg(ctx, m, o...)
+}
+
+// A standby counts from when it sees a renewal, so the holder's term must count from when that was sent.
+func TestLease_SlowAcknowledgment(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, o Options) {
+		active, standby := newActive(t, o), newProcess(t, o)
+		active.js = slowAck{active.js, func() {
+			for range 4 {
+				tryTake(t, standby)
+				advance(ackWithin * 24 / 100) // the acknowledgment is just in time
+			}
+		}}
+		must(t, active.renew(t.Context()))
+		active.hold()
+		awaitTakeover(t, active, standby)
+	})
+}
