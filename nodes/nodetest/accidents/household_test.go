@@ -101,7 +101,7 @@ func (h *household) create(e event) {
 	h.admin.User, h.admin.Password, err = configs.LoadLogin(filepath.Join(m.configDir(), "login"))
 	check(h.t, err)
 
-	m.startNode(true)
+	m.startNode(m.dataFlag(true))
 	m.hasRecord = true
 	h.awaitServing()
 	h.writeAll(m)
@@ -181,9 +181,11 @@ func (h *household) setCopies(e event) {
 }
 
 // start starts a node, and waits until it answers or has refused to start.
-func (h *household) start(m *machine, namesData bool) {
+func (h *household) start(m *machine, namesData bool) { h.startWith(m, m.dataFlag(namesData)) }
+
+func (h *household) startWith(m *machine, flags []string) {
 	h.oracle.noteStart(m, h.members(), h.rememberedOf(m))
-	m.startNode(namesData)
+	m.startNode(flags)
 
 	var info events.Info
 	needs.Until(h.t, m.name+" answers or exits", func() bool {
@@ -359,16 +361,21 @@ func (h *household) checkServing() error {
 	return h.readAll()
 }
 
-// restartIfAdvised starts a node that has asked its owner to choose between two data directories. Any other exit fails
-// the test.
+// restartIfAdvised starts a node that has asked its owner to choose a data directory. The owner prefers the disk, if
+// the node offers it. Any other exit fails the test.
 func (h *household) restartIfAdvised(m *machine) {
 	if m.isRunning() {
 		return
 	}
-	if !strings.Contains(m.node().output(), "--data "+m.dataDir()) || slices.Contains(m.node().cmd.Args, "--data") {
-		h.t.Fatalf("the node %s has exited without advice that its owner can follow", m.name)
+
+	hasChosen := slices.Contains(m.node().cmd.Args, "--data")
+	for _, dir := range []string{m.dataDir(), m.defaultDataDir()} {
+		if !hasChosen && strings.Contains(m.node().output(), "--data "+dir) {
+			h.startWith(m, []string{"--data", dir})
+			return
+		}
 	}
-	h.start(m, true)
+	h.t.Fatalf("the node %s has exited without advice that its owner can follow", m.name)
 }
 
 // notServing returns why a node does not serve, or nil.

@@ -98,13 +98,17 @@ func (m *machine) isReachable() bool { return m.isRunning() && !m.isPaused }
 
 func (m *machine) lacksData() bool { return m.dataIsGone || m.diskAway }
 
-// startNode starts the node. The owner of a disk always passes --data if the machine has no record of it.
-func (m *machine) startNode(namesData bool) {
-	args := []string{"node", m.name}
+// dataFlag returns the flag that names the disk, if the owner passes it. The owner always does if the machine has no
+// record of the disk.
+func (m *machine) dataFlag(namesData bool) []string {
 	if m.hasDisk && (namesData || !m.hasRecord) {
-		args = append(args, "--data", m.dataDir())
+		return []string{"--data", m.dataDir()}
 	}
-	m.runs = append(m.runs, m.dht(args...))
+	return nil
+}
+
+func (m *machine) startNode(flags []string) {
+	m.runs = append(m.runs, m.dht(append([]string{"node", m.name}, flags...)...))
 }
 
 func (m *machine) stopNode(how syscall.Signal) {
