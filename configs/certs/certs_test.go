@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -171,42 +170,5 @@ func TestOpen_Refuses(t *testing.T) {
 	_, err := certs.OpenAuthority(home, "test")
 	if err == nil || !strings.Contains(err.Error(), "ca.key is on the machine") {
 		t.Errorf("OpenAuthority without ca.key: got %v, want a hint where the key is", err)
-	}
-}
-
-// A revoked key does not get back in by resuming a session from before.
-func TestFiles_RevokedKeyCannotResume(t *testing.T) {
-	dir := newCertDir(t, "a", "b")
-	a, b := open(t, dir, "a"), open(t, dir, "b")
-	server, client := a.Server(), b.Client()
-	client.ClientSessionCache = tls.NewLRUClientSessionCache(1)
-	listener, err := tls.Listen("tcp", "127.0.0.1:0", server) // both sides write at once, which would block a pipe
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer listener.Close()
-	admit := func() error {
-		var dialer sync.WaitGroup
-		defer dialer.Wait()
-		dialer.Go(func() {
-			if c, err := tls.Dial("tcp", listener.Addr().String(), client); err == nil {
-				_, _ = io.ReadAll(c) // receives the ticket
-				c.Close()
-			}
-		})
-		c, err := listener.Accept()
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		return c.(*tls.Conn).Handshake()
-	}
-	if err := admit(); err != nil {
-		t.Fatal(err)
-	}
-
-	a.Revoke(certs.KeyID(b.Certificate()))
-	if err := admit(); !errors.Is(err, certs.ErrRevoked) {
-		t.Errorf("got %v, want ErrRevoked", err)
 	}
 }

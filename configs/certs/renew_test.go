@@ -118,10 +118,21 @@ func TestInstall_Refused(t *testing.T) {
 	authority.Now = func() time.Time { return time.Now().Add(-day) }
 	older, errOlder := authority.Sign("b", nil, node.Certificate().PublicKey)
 	other, errOther := os.ReadFile(home + "/a.pem")
-	if err := errors.Join(errOlder, errOther); err != nil {
+
+	authority.Now = func() time.Time { return time.Now().Add(day) }
+	otherName, errName := authority.Sign("a", nil, node.Certificate().PublicKey)
+	otherKey, errKey := authority.Sign("b", nil, open(t, home, "a").Certificate().PublicKey)
+	if err := errors.Join(errOlder, errOther, errName, errKey); err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string][]byte{"an older one": older, "another node's": other, "no PEM": []byte("x")} {
+
+	for name, text := range map[string][]byte{
+		"an older one":         older,
+		"another node's":       other,
+		"one for another name": otherName,
+		"one for another key":  otherKey,
+		"no PEM":               []byte("x"),
+	} {
 		if _, err := node.Install(text); err == nil {
 			t.Errorf("Install accepted %s, want an error", name)
 		}
@@ -149,5 +160,30 @@ func TestFiles_StoredTime(t *testing.T) {
 	a = openAt(t, home, "a", data, now.Add(350*day))
 	if err := a.ConfirmTime(now.Add(350 * day)); err != nil || a.Clock().IsZero() {
 		t.Errorf("a stored time that a peer contradicts was not corrected: %v", err)
+	}
+}
+
+// A node whose clock is behind uses the time that it has stored, even if its own certificate is older.
+func TestFiles_ClockBehindAdmitsNoExpiredPeer(t *testing.T) {
+	home, data := newCertDir(t, "a"), t.TempDir()
+	authority, err := certs.LoadAuthority(home)
+	if err != nil {
+		t.Fatal(err)
+	}
+	authority.Now = func() time.Time { return time.Now().Add(-300 * day) } // it expires in 95 days
+	if _, err := authority.Issue("b", nil); err != nil {
+		t.Fatal(err)
+	}
+	if err := openAt(t, home, "a", data, time.Now().Add(100*day)).StoreTime(); err != nil {
+		t.Fatal(err)
+	}
+
+	boot := time.Unix(0, 0)
+	a := openAt(t, home, "a", data, boot)
+	if err := a.ConfirmTime(boot); err != nil { // a peer without a battery agrees
+		t.Fatal(err)
+	}
+	if a.Nodes().VerifyPeerCertificate([][]byte{open(t, home, "b").Certificate().Raw}, nil) == nil {
+		t.Error("an expired certificate is accepted")
 	}
 }

@@ -85,3 +85,12 @@ func TestCA_OnlyFilesReplaceIt(t *testing.T) {
 		t.Errorf("the new files are not noticed: %v", err)
 	}
 }
+
+func TestShareCA(t *testing.T) {
+	home := newCertDir(t, "a")
+	first := open(t, home, "").CA()
+	renewed := renewedAt(t, home, time.Now().Add(7*year)).CA()
+	if !certs.ShareCA(first, renewed) || certs.ShareCA(first, open(t, newCertDir(t), "").CA()) {
+		t.Error("want a CA to match its renewal, and no other CA of the same name")
+	}
+}

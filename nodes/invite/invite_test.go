@@ -1,8 +1,10 @@
 package invite
 
 import (
+	"bytes"
 	"crypto/tls"
 	"encoding/json"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -223,5 +225,82 @@ func TestProbe_NeedsTheNonce(t *testing.T) {
 		if got, err := HandleProbe(body); err != nil || string(got) != want {
 			t.Errorf("nonce %s: got %s, %v", nonce, got, err)
 		}
+	}
+}
+
+// requestVia sends a request to a node that replies with the result of relay.
+func requestVia(t *testing.T, token Token, relay func(message []byte) []byte) (Grant, error) {
+	here, there := net.Pipe()
+	var node sync.WaitGroup
+	defer node.Wait()
+	defer here.Close()
+	node.Go(func() {
+		command := make([]byte, maxRequest) // a pipe delivers one write whole
+		n, _ := there.Read(command)
+		lines := bytes.Split(command[:n], []byte("\r\n"))
+		var w resp.Writer
+		w.Bulk(relay(lines[len(lines)-2]))
+		_, _ = there.Write(w.Buf)
+	})
+	return (&Conn{token: token, conn: here, in: here}).Request(t.Context(), Request{})
+}
+
+func TestConn_AcceptsOnlyTheInvitersGrant(t *testing.T) {
+	ca, _ := newCluster(t)
+	token, other := newToken(t, ca), newToken(t, ca)
+	inviter := func(refusal error) func([]byte) []byte {
+		return func(message []byte) []byte {
+			return token.Answer(Pending{Message: message}, func(Request) (Grant, error) {
+				return Grant{ID: "home"}, refusal
+			}).Message
+		}
+	}
+
+	if g, err := requestVia(t, token, inviter(nil)); err != nil || g.ID != "home" {
+		t.Errorf("a grant: got %+v, %v", g, err)
+	}
+	if _, err := requestVia(t, token, inviter(events.ErrRefused)); !errors.Is(err, events.ErrRefused) {
+		t.Errorf("a refusal: got %v, want ErrRefused", err)
+	}
+
+	_, err := requestVia(t, token, func(message []byte) []byte {
+		forged, _ := other.seal(replyPurpose(message), Grant{ID: "forged"})
+		return forged
+	})
+	if !errors.Is(err, errForged) {
+		t.Errorf("a grant of the relaying node: got %v, want errForged", err)
+	}
+}
+
+func TestRelay_InvitationEndsWithItsInviter(t *testing.T) {
+	for name, end := range map[string]func(*testing.T, *Relay){
+		"closed":    func(t *testing.T, r *Relay) { poll(t, r, Poll{ID: "id", Close: true}) },
+		"abandoned": func(*testing.T, *Relay) { time.Sleep(lease + time.Second) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var relay Relay
+			poll(t, &relay, Poll{ID: "id"})
+			end(t, &relay)
+			if _, err := relay.Forward(t.Context(), "192.0.2.7:1", []byte(`{"id":"id"}`)); !errors.Is(err, errNoInvitation) {
+				t.Errorf("%s: got %v, want errNoInvitation", name, err)
+			}
+		})
+	}
+}
+
+// A user's token must not take over the login of the machine with the same name, nor the reverse.
+func TestToken_Login(t *testing.T) {
+	for kind, want := range map[Kind]string{ForUser: "pi", ForNode: "machine-pi"} {
+		if got := (Token{Kind: kind, Name: "pi"}).Login(); got != want {
+			t.Errorf("a token of kind %c creates %s, want %s", kind, got, want)
+		}
+	}
+}
+
+func TestOnlyCertificates_OmitsTheKey(t *testing.T) {
+	ca, _ := newCluster(t)
+	key := pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: []byte("secret")})
+	if got := OnlyCertificates(append(key, ca...)); !bytes.Equal(got, ca) {
+		t.Errorf("got %s, want only the certificate", got)
 	}
 }

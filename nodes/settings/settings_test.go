@@ -206,3 +206,45 @@ func TestStore_KeysNeedNoMessages(t *testing.T) {
 		t.Errorf("the edits are %v, and then %v", first, second)
 	}
 }
+
+// wantNotice checks that change closes the channel on which a node waits to apply the settings, and alters the digest by
+// which its peers learn that they have missed something.
+func wantNotice(t *testing.T, s *settings.Store, what string, change func()) {
+	t.Helper()
+	changed, digest := s.Changed(), s.Digest()
+	change()
+	select {
+	case <-changed:
+	default:
+		t.Errorf("%s is not announced", what)
+	}
+	if s.Digest() == digest {
+		t.Errorf("%s leaves the digest as it was", what)
+	}
+}
+
+func TestStore_AnnouncesEveryChange(t *testing.T) {
+	s, peer := storeAt(1), storeAt(1)
+	wantNotice(t, s, "a removal", func() { s.RemoveUser("alice") })
+	wantNotice(t, s, "a key", func() { s.AddKey("mac", "1234", true) })
+	wantNotice(t, peer, "an exchange", func() { exchange(t, s, peer) })
+}
+
+// A later release may add a role, whose limits this one would not enforce.
+func TestStore_IgnoresUsersWithUnknownRoles(t *testing.T) {
+	s := storeAt(1)
+	s.SetUser(file("alice:auditor:1")[0])
+	if got := usersOf(s); got != "" {
+		t.Errorf("users = %s, want none", got)
+	}
+}
+
+func TestStore_RemovalWinsATie(t *testing.T) {
+	a, b := storeAt(1), storeAt(1)
+	a.RemoveUser("alice")
+	b.SetUser(file("alice:admin:1")[0])
+	exchange(t, a, b)
+	if usersOf(a) != "" || usersOf(b) != "" {
+		t.Errorf("a has %q, b has %q; want no user", usersOf(a), usersOf(b))
+	}
+}

@@ -83,3 +83,47 @@ func TestImportUsers_OfflineEdit(t *testing.T) {
 		}
 	}
 }
+
+// A file that still has what it had at its last import says nothing about a user whose rights a command has changed.
+func TestImportUsers_KeepsRightsThatACommandHasReduced(t *testing.T) {
+	s := storeAt(1)
+	importFile(t, s, revision(0, "admin:admin:0 alice:admin:1"))
+	s.SetUser(file("alice:reader:1")[0])
+
+	edit := revision(0, "admin:admin:0 alice:admin:1 bob:reader:2")
+	edit.Known = s.Entries()
+	importFile(t, s, edit)
+	if got, want := usersOf(s), "admin:admin:0 alice:reader:1 bob:reader:2"; got != want {
+		t.Errorf("users = %s, want %s", got, want)
+	}
+}
+
+func TestImportUsers_OldCopyAfterARestart(t *testing.T) {
+	s, missed := storeAt(2), storeAt(1)
+	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1"))
+	missed.SetUser(file("alice:admin:1")[0])
+	importFile(t, s, revision(2, "admin:admin:0 alice:reader:1"))
+
+	s, err := settings.Restore(s.Saved(), time.Now)
+	if err != nil {
+		t.Fatal(err)
+	}
+	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1"))
+
+	// Ignoring the file must not make the last change lose to an earlier one.
+	exchange(t, s, missed)
+	if got, want := usersOf(s), "admin:admin:0 alice:reader:1"; got != want {
+		t.Errorf("users = %s, want %s", got, want)
+	}
+}
+
+func TestImportUsers_RemovalIsAnnouncedAndOffered(t *testing.T) {
+	s, peer := storeAt(1), storeAt(1)
+	importFile(t, s, revision(1, "admin:admin:0 alice:writer:1"))
+	importFile(t, peer, revision(1, "admin:admin:0 alice:writer:1"))
+
+	wantNotice(t, s, "an import", func() { importFile(t, s, revision(2, "admin:admin:0")) })
+	if err := peer.Combine(s.TakeEdits()); err != nil || usersOf(peer) != "admin:admin:0" {
+		t.Errorf("after the offer, the peer has %q, %v", usersOf(peer), err)
+	}
+}

@@ -91,3 +91,42 @@ func TestLease_CountsFromTheSending(t *testing.T) {
 		}
 	})
 }
+
+// While a renewal hangs, only a timer can end the lease for a holder that is already waiting on Done.
+func TestLease_EndsWhileARenewalHangs(t *testing.T) {
+	for _, tt := range []struct{ sleep, endsBy time.Duration }{
+		{0, 7 * time.Second},
+		{time.Minute, 3*time.Second + lease.MaxTimer}, // the machine sleeps at 3 s
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var r register
+			var slept atomic.Int64
+			l := r.mustAcquire(t, func() time.Duration { return time.Duration(slept.Load()) })
+			r.reply = func() error {
+				<-t.Context().Done()
+				return events.ErrUnknown
+			}
+
+			done := l.Context().Done()
+			time.AfterFunc(3*time.Second, func() { slept.Store(int64(tt.sleep)) })
+			go l.KeepAlive(t.Context())
+			select {
+			case <-done:
+			case <-time.After(tt.endsBy + time.Millisecond):
+				t.Errorf("with a sleep of %v, the lease has not ended after %v", tt.sleep, tt.endsBy)
+			}
+		})
+	}
+}
+
+func TestLease_EndsWithItsRenewals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := new(register).mustAcquire(t, awake)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		l.KeepAlive(ctx)
+		if l.Context().Err() == nil {
+			t.Error("the holder goes on, although nothing renews the lease")
+		}
+	})
+}

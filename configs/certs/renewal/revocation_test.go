@@ -1,6 +1,7 @@
 package renewal
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -25,5 +26,22 @@ func TestRevoker_DeniesEveryKey(t *testing.T) {
 		if !a.Files.Revoked(node.Files.Certificate()) {
 			t.Errorf("the key of %s is still admitted", node.Name)
 		}
+	}
+}
+
+// A key that has never connected must not hide one that has.
+func TestRevoker_ReportsAnyConnectedKey(t *testing.T) {
+	a, b := newPair(t, "a", "b")
+	check(t, b.renew(t.Context()))
+	r := &Revoker{Files: a.Files, Settings: settings.New(time.Now)}
+	for _, id := range []string{"0 is first", certs.KeyID(b.Files.Certificate()), "z is last"} {
+		check(t, r.Settings.RevokeKey("b", id))
+	}
+
+	if !r.Load() {
+		t.Error("the connections of b stay open")
+	}
+	if err := b.renew(t.Context()); !errors.Is(err, certs.ErrRevoked) {
+		t.Errorf("b renews its certificate: got %v, want ErrRevoked", err)
 	}
 }
