@@ -47,6 +47,7 @@ type options struct {
 	since   string
 	only    string
 	match   string
+	run     string
 	long    bool
 	sample  int
 	seed    uint64
@@ -60,6 +61,7 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "only the mutants that an earlier run has listed in this `file`")
 	flag.StringVar(&o.match, "match", "", "only the mutants whose description matches this `regexp`")
 	tests := flag.String("tests", "", "further `packages` whose tests count, separated by commas")
+	flag.StringVar(&o.run, "run", "", "only the tests whose names match this `regexp`")
 	flag.BoolVar(&o.long, "long", false, "run the tests without -short")
 	flag.IntVar(&o.sample, "sample", 0, "try only this many mutants, drawn at random")
 	flag.Uint64Var(&o.seed, "seed", 1, "of that draw")

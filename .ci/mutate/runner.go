@@ -76,7 +76,7 @@ func (r *runner) trace(dir string) error {
 		return nil // it has no tests
 	}
 
-	list := exec.Command(r.binary(dir), "-test.list", "^(Test|Fuzz|Example)")
+	list := exec.Command(r.binary(dir), "-test.list", "^(Test|Fuzz|Example).*("+r.run+")")
 	list.Dir = dir
 	names, err := list.Output()
 	if err != nil {
