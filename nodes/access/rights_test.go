@@ -70,7 +70,8 @@ func TestUser_CheckMessage_RelaysOnlyWhatItHasChecked(t *testing.T) {
 func TestUser_Redact(t *testing.T) {
 	refusals := []events.RefusalCount{{User: "alice", Key: "bob/secret"}, {User: "bob", Key: "bob/k"}}
 	answer, err := events.EncodeInfo(events.Info{
-		Cluster:        events.Cluster{Copies: 1},
+		Cluster:        events.Cluster{Name: "home", Copies: 1},
+		Node:           "mac",
 		Keys:           1,
 		Misplaced:      1,
 		Bytes:          1,
