@@ -11,15 +11,18 @@ import (
 	"time"
 
 	"dht/broker"
+	"dht/configs/certs"
 	"dht/nodes/nodetest/needs"
 )
+
+const routeGreeting = `CONNECT {"name":"late","cluster":"c"}` + "\r\n" +
+	`INFO {"server_id":"late","server_name":"late","cluster":"c"}` + "\r\n"
 
 // A peer is disconnected if it finished its TLS handshake before the call, but sends its CONNECT only afterwards.
 func TestDisconnectServers_StillConnecting(t *testing.T) {
 	for kind, greeting := range map[string]string{
-		"route": `CONNECT {"name":"late","cluster":"c"}` + "\r\n" +
-			`INFO {"server_id":"late","server_name":"late","cluster":"c"}` + "\r\n",
-		"leaf": `CONNECT {"name":"late"}` + "\r\n",
+		"route": routeGreeting,
+		"leaf":  `CONNECT {"name":"late"}` + "\r\n",
 	} {
 		t.Run(kind, func(t *testing.T) {
 			files := certificates(t)
@@ -87,4 +90,28 @@ func dialTLS(t *testing.T, addr string, config *tls.Config, hub bool) (net.Conn,
 	}
 	conn := tls.Client(plain, config)
 	return conn, errors.Join(err, conn.Handshake())
+}
+
+// A route that one revocation has spared is checked again by the next.
+func TestDisconnectServers_SecondRevocation(t *testing.T) {
+	files, addr := certificates(t), needs.Addr(t)
+	b := open(t, broker.Options{Name: "a", Cluster: "c", Route: addr, Nodes: files.Nodes()})
+	route, err := dialTLS(t, addr, files.Nodes(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(b.TolerateUnansweredPings(), join(t, b, route, routeGreeting)); err != nil {
+		t.Fatal(err)
+	}
+
+	if err := b.DisconnectServers([]string{certs.KeyID(files.Certificate())}); err != nil || len(b.Joined()) == 0 {
+		t.Fatalf("a route whose key is kept was closed: %v", err)
+	}
+	if err := b.DisconnectServers(nil); err != nil {
+		t.Fatal(err)
+	}
+	_ = route.SetReadDeadline(time.Now().Add(needs.Patience))
+	if _, err := io.Copy(io.Discard, route); errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Error("the route is still open after its key was revoked")
+	}
 }

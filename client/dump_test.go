@@ -5,11 +5,14 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -92,4 +95,96 @@ func TestClient_DumpOmitsAKeyThatOneOwnerStillHas(t *testing.T) {
 	for item, err := range cl.Dump(t.Context(), "", nil) {
 		t.Errorf("the dump has %+v, %v; want nothing", item, err)
 	}
+}
+
+// dumpOf returns the values and the errors of a dump.
+func dumpOf(t *testing.T, cl *client.Client, node string) (values map[string]string, errs []error) {
+	values = map[string]string{}
+	for item, err := range cl.Dump(t.Context(), node, nil) {
+		if err != nil {
+			errs = append(errs, err)
+		} else {
+			values[string(item.Key)] = string(item.Value)
+		}
+	}
+	return values, errs
+}
+
+func TestClient_DumpHasEveryPage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
+		want := map[string]string{}
+		for i := range 1100 {
+			key := fmt.Sprint("l", i)
+			want[key] = fmt.Sprint(i)
+			if _, err := cl.Put(t.Context(), []byte(key), []byte(want[key])); err != nil {
+				t.Fatal(err)
+			}
+		}
+
+		for _, node := range []string{"", "linux"} {
+			if got, errs := dumpOf(t, cl, node); !maps.Equal(got, want) || errs != nil {
+				t.Errorf("the dump of %q has %d of %d keys, and the errors %v", node, len(got), len(want), errs)
+			}
+		}
+	})
+}
+
+// The owner lists a key, and then answers the first get of it in another way. A backup must not silently lack the key,
+// nor have a value that nobody stored.
+func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
+	t.Parallel()
+	stored := map[string]string{"l1": "v"}
+	for name, tt := range map[string]struct {
+		answer events.Answer
+		want   map[string]string
+		errors int
+	}{
+		"deleted":       {events.Answer{Status: events.StatusDeleted, Owner: 1}, nil, 0},
+		"absent":        {events.Answer{Status: events.StatusAbsent, Owner: 1}, nil, 0},
+		"damaged":       {events.Answer{Status: events.StatusError, Code: events.ErrCorrupt}, nil, 1},
+		"locked":        {events.Answer{Status: events.StatusError, Code: events.ErrBusy}, stored, 0},
+		"a former copy": {events.Answer{Status: events.StatusFound, Value: []byte("old")}, stored, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+			cl := newClient(t, bus, client.Options{})
+			if _, err := cl.Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
+				t.Fatal(err)
+			}
+
+			tt.answer.Node = "linux"
+			var answered atomic.Bool
+			bus.forge = func(op events.Op, _ string) []string {
+				if op != events.OpGet || answered.Swap(true) {
+					return nil
+				}
+				return []string{string(events.AppendAnswers(nil, tt.answer))}
+			}
+			if got, errs := dumpOf(t, cl, ""); !maps.Equal(got, tt.want) || len(errs) != tt.errors {
+				t.Errorf("%s: the dump has %q, and the errors %v", name, got, errs)
+			}
+		})
+	}
+}
+
+// An empty dump without an error would replace the last backup.
+func TestClient_DumpReportsAnOwnerThatIsDown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
+		cl := newClient(t, bus, client.Options{})
+		for _, node := range []string{"", "linux"} {
+			if _, errs := dumpOf(t, cl, node); errs == nil {
+				t.Errorf("the dump of %q has no error", node)
+			}
+		}
+
+		closed := newClient(t, bus, client.Options{})
+		closed.Close()
+		if _, errs := dumpOf(t, closed, ""); errs == nil {
+			t.Error("a dump that has reached no node has no error")
+		}
+	})
 }

@@ -82,3 +82,28 @@ func TestLock_UnlockAfterTheContextHasEnded(t *testing.T) {
 		}
 	})
 }
+
+func TestLock_DoesNotOutlastItsHolder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
+		key, o := []byte("lock"), client.LockOptions{TTL: time.Hour, Wait: -1}
+		lock, err := cl.Lock(t.Context(), key, o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := cl.Lock(t.Context(), key, o); !errors.Is(err, events.ErrConditionFailed) {
+			t.Errorf("a second Lock: got %v, want a failed condition", err)
+		}
+
+		r, err := cl.Get(t.Context(), key)
+		if left := time.Until(time.UnixMilli(r.Expires)); err != nil || (left-o.TTL).Abs() > time.Minute {
+			t.Errorf("the key expires in %v, %v; want %v", left, err, o.TTL)
+		}
+
+		cl.Close()
+		if lock.Context().Err() == nil {
+			t.Error("the holder goes on, although nothing renews the lock")
+		}
+	})
+}

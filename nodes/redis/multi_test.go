@@ -318,3 +318,18 @@ func TestMulti_CommandsAboutTheServer(t *testing.T) {
 	}
 	v.want("EXEC", "*5\r\n:1\r\n:0\r\n*1\r\n:0\r\n+OK\r\n:2\r\n")
 }
+
+// A block that lacks a command must not commit the others.
+func TestMulti_TooLongAborts(t *testing.T) {
+	t.Parallel()
+	v := connect(t, cluster(t).addr("linux"))
+	v.want("MULTI", "+OK\r\n")
+	var last string
+	for range 5 {
+		last = v.doArgs("SET", "l1", strings.Repeat("x", 900_000))
+	}
+	if !strings.HasPrefix(last, "-ERR the transaction is too long") {
+		t.Errorf("the fifth command: got %q, want a refusal", last)
+	}
+	v.expect(t, "EXEC", "-EXECABORT", "EXISTS l1", ":0")
+}

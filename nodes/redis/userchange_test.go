@@ -157,3 +157,17 @@ func TestUserChange_ClosesSubscribers(t *testing.T) {
 		u.wantClosed(v)
 	}
 }
+
+// Rights that return do not bring back the commands that were refused, nor a watch that was interrupted.
+func TestUserChange_RevivesNoTransaction(t *testing.T) {
+	u := withChangingUser(t)
+	refused := u.login("alice", "MULTI", "SET l1 x")
+	refused.wantPipeline("SET b x => -NOPERM")
+	watching := u.login("alice", "WATCH a")
+
+	u.set(access.Writer, "l")
+	watching.wantPipeline("PING => +PONG")
+	u.set(access.Writer, "l", "a", "b")
+	refused.wantPipeline("EXEC => -EXECABORT")
+	watching.wantPipeline("MULTI => +OK", "EXEC => -EXECABORT")
+}

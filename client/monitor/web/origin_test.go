@@ -107,6 +107,7 @@ func TestServer_BehindProxy(t *testing.T) {
 		{"dht.example", "https://DHT.example:8443", false},
 		{"dht.example:443", "https://dht.example", false},
 		{"dht.example:8401", "http://dht.example:3000", true},
+		{"dht.example:443", "https://dht.example:3000", true},
 		{"127.0.0.1:8401", "https://evil.dht.example", true},
 		{"127.0.0.1:8401", "null", true},
 		{"evil.example", "https://dht.example", true},
@@ -119,6 +120,13 @@ func TestServer_BehindProxy(t *testing.T) {
 		if refused := g.status == http.StatusForbidden; refused != tt.refused {
 			t.Errorf("as %s for %q: %d %s, want the opposite decision", tt.host, tt.origin, g.status, g.body)
 		}
+	}
+
+	// Another port of the proxy's name is another site, which only the browser's own header shows here.
+	g := p.request("PUT", "/v1/keys/k", []byte("v"),
+		"Host", "127.0.0.1:8401", "Origin", "https://dht.example:3000", "Sec-Fetch-Site", "same-site")
+	if g.status != http.StatusForbidden {
+		t.Errorf("from another port: %d %s, want a refusal", g.status, g.body)
 	}
 }
 

@@ -340,3 +340,17 @@ func TestLease_SlowAcknowledgment(t *testing.T) {
 		awaitTakeover(t, active, standby)
 	})
 }
+
+// Revisions restart in a new bucket, so the old holder's may be that of another process's key.
+func TestLease_RecreatedBucket(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, o Options) {
+		old := newActive(t, o)
+		must(t, old.js.DeleteKeyValue(t.Context(), old.name))
+		old.remakeIfMissing(t.Context(), old.renew(t.Context()))
+
+		newActive(t, o)
+		if err := old.renew(t.Context()); err == nil {
+			t.Error("the old holder has renewed another process's lease")
+		}
+	})
+}
