@@ -1,6 +1,7 @@
 package paxos
 
 import (
+	"encoding/json"
 	"testing"
 	"time"
 
@@ -29,11 +30,27 @@ func TestDedupCache_ResendAfterEviction(t *testing.T) {
 			write(id)
 		}
 
+		now = now.Add(dedupLifetime - time.Millisecond) // the last resend has spent as long as it can on its way
 		var got events.Code
 		_, runs := cache.begin("first", 1, delivery{isResend: true}, func(a []events.Answer) { got = a[0].Code })
 		if runs || got != want {
 			t.Errorf("after %d full generations: executed is %t with the code %q, want false and %q",
 				evictions, runs, string(got), string(want))
 		}
+	}
+}
+
+// The next process executes a resend that the handover lacks.
+func TestHandover_HasEveryWriteThatMayBeResent(t *testing.T) {
+	now := time.Now()
+	cache := &dedupCache{now: func() time.Time { return now }, young: generation{byID: map[string]*outcome{
+		"old":    {done: true, begun: now.Add(-time.Hour), answers: make([]byte, maxHandoverBytes)},
+		"recent": {done: true, begun: now.Add(-dedupWindow)},
+	}}}
+
+	var writes []recentWrite
+	err := json.Unmarshal((&Proposer{dedup: cache}).Handover(), &writes)
+	if err != nil || len(writes) != 1 || string(writes[0].ID) != "recent" {
+		t.Errorf("the handover has %d writes, %v; want the recent one", len(writes), err)
 	}
 }

@@ -56,6 +56,20 @@ func TestProposer_MovingKeyKeepsItsWrites(t *testing.T) {
 			t.Errorf("get: %s %q %s, want a", a.Status, a.Value, a.Error)
 		}
 	})
+
+	scenario(t, "level all needs no fewer earlier owners than a quorum", before, func(t *testing.T, n *network) {
+		n.plant(value("a"), "mac", "android")
+		n.adopt(after)
+		for _, name := range []string{"mac", "android"} {
+			info := n.Nodes[name].Info()
+			info.Filling = true
+			n.Nodes["linux"].Members().RecordInfo(info, events.PathNATS, n.Now())
+		}
+		n.slowDown("mac", "android")
+		if a := n.do("linux", events.OpGet, events.Request{Level: events.LevelAll}); string(a.Value) != "a" {
+			t.Errorf("get: %s %q %s, want a", a.Status, a.Value, a.Error)
+		}
+	})
 }
 
 // A read reaches the new owners before the record does, and the earlier owners after they have dropped it.

@@ -60,6 +60,7 @@ func TestExpiry_QuickRestart(t *testing.T) {
 	b.putFor("l1", 400*time.Millisecond)
 	b.putFor("l2", 900*time.Millisecond)
 	b.putFor("l3", 1500*time.Millisecond)
+	b.putFor("l4", 0) // it never expires
 	b.now = b.now.Add(500 * time.Millisecond)
 	b.want(b.one(events.OpGet, key("l1")), events.StatusDeleted, "")
 
@@ -145,4 +146,29 @@ func TestExpiry_StartsAlone(t *testing.T) {
 	}
 	b.receiveInfo(mac)
 	b.want(b.one(events.OpGet, key("k")), events.StatusFound, "")
+}
+
+// A value that was reported as expired must not return after a restart, whichever request of a message has met it.
+func TestExpiry_IsSavedForEveryKeyOfAMessage(t *testing.T) {
+	for name, tt := range map[string]struct {
+		op     events.Op
+		update events.Update
+	}{
+		"a delete": {events.OpDelete, ""},
+		"a touch":  {events.OpUpdate, events.UpdateTouch},
+		"a read":   {events.OpUpdate, events.UpdateRead},
+	} {
+		b := newFixture(t, "linux", cluster(1, 1))
+		b.putFor("l1", time.Minute)
+		b.putFor("l2", time.Second)
+		expires := b.now.Add(time.Minute)
+		b.now = b.now.Add(2 * time.Second)
+		b.want(b.one(events.OpGet, key("l2")), events.StatusDeleted, "")
+
+		b.now = b.now.Add(time.Minute)
+		b.do(tt.op, events.Request{Key: []byte("l1"), Update: tt.update}, events.Request{Key: []byte("l2"), Update: tt.update})
+		if saved := b.store.ExpiryWatermark(); saved.Before(expires) {
+			t.Errorf("%s: the store knows that %v has passed, but not %v", name, saved, expires)
+		}
+	}
 }

@@ -211,3 +211,12 @@ func TestExchange_DeclinesWhileCatchingUp(t *testing.T) {
 		t.Error("the request was not declined")
 	}
 }
+
+// Under another map the two nodes share other keys, so repair would take an incomplete answer for a complete one.
+func TestRecords_RefusedUnderAnotherMap(t *testing.T) {
+	b := newFixture(t, "linux", cluster(2, 3))
+	old := b.parse(cluster(1, 3)).ID()
+	b.want(b.trailer(events.Request{Map: old}), events.StatusStaleMap, events.ErrStaleMap)
+	b.want(b.one(events.OpDigest, events.Request{To: "mac", Map: old, Value: (&reconcile.Request{}).Encode()}),
+		events.StatusStaleMap, events.ErrStaleMap)
+}

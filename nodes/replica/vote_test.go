@@ -297,6 +297,18 @@ func TestVote_KeepsPromiseOfNextBallot(t *testing.T) {
 	if !b.one(events.OpAccept, r).Next {
 		t.Fatal("the next ballot is not promised")
 	}
+	if b.Clock.Next().Compare(r.Next) <= 0 {
+		t.Error("the clock, up to which a clean stop keeps the promises, is behind the next ballot")
+	}
+
+	rival := ballot("l1", b.versionAt(59*time.Second), "rival")
+	b.crash()
+	b.want(b.one(events.OpAccept, rival), events.StatusSuperseded, "")
+}
+
+func TestVote_KeepsEveryPromiseOfAMessage(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 3))
+	b.do(events.OpPrepare, ballot("l1", b.versionAt(time.Minute), ""), ballot("l2", b.versionAt(0), ""))
 
 	rival := ballot("l1", b.versionAt(59*time.Second), "rival")
 	b.crash()

@@ -176,3 +176,11 @@ func TestFootprint_Limits(t *testing.T) {
 		}
 	}
 }
+
+// A write that has exceeded the memory limit is missing, so the others must not commit.
+func TestView_MemoryLimitEndsTheAttempt(t *testing.T) {
+	v := &View{memory: &footprint{}}
+	if err := v.memory.add(0, maxBytes+1); err == nil || !errors.Is(v.Err(), err) {
+		t.Errorf("the limit reports %v, and the view %v", err, v.Err())
+	}
+}
