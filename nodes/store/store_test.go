@@ -1,6 +1,7 @@
 package store_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -54,4 +55,37 @@ func open(t testing.TB, dir string, o store.Options) *store.Journal {
 	}
 	t.Cleanup(func() { j.Close() })
 	return j
+}
+
+// Without the watermark, an expired value would return after a restart with a slow clock.
+func TestJournal_KeepsTheExpiryWatermark(t *testing.T) {
+	o := store.Options{FS: storetest.NewDisk()}
+	j := open(t, "data", o)
+	passed := time.Now()
+	saved := make(chan error, 1)
+	j.AdvanceExpiryWatermark(passed, func(err error) { saved <- err })
+	if err := <-saved; err != nil {
+		t.Fatal(err)
+	}
+
+	mustClose(t, j)
+	if got := open(t, "data", o).ExpiryWatermark(); got.Before(passed) {
+		t.Errorf("after a restart the watermark is %v, want at least %v", got, passed)
+	}
+}
+
+// Another process may have the directory by now, so what is left in memory is outdated.
+func TestJournal_ServesNothingOnceClosed(t *testing.T) {
+	j := open(t, "data", store.Options{FS: storetest.NewDisk()})
+	key := storetest.NewHarness(t, j).Put("k", "v").Key
+	mustClose(t, j)
+
+	if _, _, err := j.List(nil, nil, 1); !errors.Is(err, events.ErrStopped) {
+		t.Errorf("List: got %v, want ErrStopped", err)
+	}
+	var got error
+	j.GetAll([][]byte{key, key}, func(int, int) bool { return true }, func(_ int, _ events.Record, err error) { got = err })
+	if !errors.Is(got, events.ErrStopped) {
+		t.Errorf("GetAll: got %v, want ErrStopped", got)
+	}
 }
