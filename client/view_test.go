@@ -204,6 +204,7 @@ func TestMirror_AppliesOnlyWhatAWriteHasStored(t *testing.T) {
 		tt.request.Key = []byte("k")
 		tt.result.Version = events.Version{2}
 		all.applyWrite(tt.op, &tt.request, &options{}, &tt.result)
+		clear(tt.request.Value) // the caller may reuse its buffer
 		if got := valueOfK(t, m); got != tt.want {
 			t.Errorf("after %s: got %q, want %q", name, got, tt.want)
 		}

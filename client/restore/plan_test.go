@@ -97,6 +97,7 @@ func TestPlan_LeavesAlone(t *testing.T) {
 	for name, s := range map[string]situation{
 		"an unchanged key":                {options: all, past: pastValue(0), current: stateOf("old", 0)},
 		"a value that has expired":        {options: all, past: pastValue(expiredAt)},
+		"a lock that is held":             {past: pastValue(0), current: stateOf("new", expiresLater)},
 		"an unreadable key":               {options: all, past: pastValue(0), unavailable: true},
 		"an unreadable new key":           {options: all, current: current, unavailable: true},
 		"a key with an uncertain past":    {options: all, pastErr: &uncertain, current: current},

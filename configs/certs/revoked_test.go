@@ -107,3 +107,13 @@ func TestIssuedKeys(t *testing.T) {
 		t.Errorf("got %q, want %q, without the key of b", got, want)
 	}
 }
+
+// A node believes the renewal service's report that its own key is revoked, and stops for good.
+func TestRenewalClient_RefusesARevokedServer(t *testing.T) {
+	dir := newCertDir(t, "a", "stolen")
+	a, stolen := open(t, dir, "a"), open(t, dir, "stolen").Certificate()
+	a.Revoke(certs.KeyID(stolen))
+	if err := a.RenewalClient().VerifyPeerCertificate([][]byte{stolen.Raw}, nil); !errors.Is(err, certs.ErrRevoked) {
+		t.Errorf("got %v, want ErrRevoked", err)
+	}
+}

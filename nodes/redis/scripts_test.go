@@ -136,3 +136,11 @@ func TestScripts_ContendedKey(t *testing.T) {
 	})
 	connect(t, s.addr("linux")).want("GET l1", "$3\r\n480\r\n")
 }
+
+// The other commands of the block commit, so the script's own writes must be rolled back.
+func TestScripts_AbortedInMulti(t *testing.T) {
+	t.Parallel()
+	v := connect(t, cluster(t).addr("linux"))
+	v.wantExec("*2 +OK -", "SET l1 v", `EVAL "redis.call('set', KEYS[1], 'v') while true do end" 1 l2`)
+	v.expect(t, "EXISTS l1", ":1", "EXISTS l2", ":0")
+}

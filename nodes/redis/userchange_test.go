@@ -171,3 +171,13 @@ func TestUserChange_RevivesNoTransaction(t *testing.T) {
 	refused.wantPipeline("EXEC => -EXECABORT")
 	watching.wantPipeline("MULTI => +OK", "EXEC => -EXECABORT")
 }
+
+// A command that arrives just after the removal must not run with the old rights.
+func TestUserChange_NoCommandAfterARemoval(t *testing.T) {
+	u := withChangingUser(t)
+	admin, v := u.login("admin"), u.login("alice")
+	u.users.Replace(logins(u.hash, access.Admin))
+	_, _ = io.WriteString(v, "SET l1 x\r\n") // the connection may be closed already
+	_, _ = io.ReadAll(v.in)
+	admin.want("EXISTS l1", ":0\r\n")
+}
