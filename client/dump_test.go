@@ -114,16 +114,18 @@ func TestClient_DumpHasEveryPage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
-		want := map[string]string{}
+		all, ofLinux := map[string]string{"m1": "on mac"}, map[string]string{}
 		for i := range 1100 {
-			key := fmt.Sprint("l", i)
-			want[key] = fmt.Sprint(i)
-			if _, err := cl.Put(t.Context(), []byte(key), []byte(want[key])); err != nil {
+			ofLinux[fmt.Sprint("l", i)] = fmt.Sprint(i)
+		}
+		maps.Copy(all, ofLinux)
+		for key, value := range all {
+			if _, err := cl.Put(t.Context(), []byte(key), []byte(value)); err != nil {
 				t.Fatal(err)
 			}
 		}
 
-		for _, node := range []string{"", "linux"} {
+		for node, want := range map[string]map[string]string{"": all, "linux": ofLinux} {
 			if got, errs := dumpOf(t, cl, node); !maps.Equal(got, want) || errs != nil {
 				t.Errorf("the dump of %q has %d of %d keys, and the errors %v", node, len(got), len(want), errs)
 			}
@@ -136,6 +138,7 @@ func TestClient_DumpHasEveryPage(t *testing.T) {
 func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 	t.Parallel()
 	stored := map[string]string{"l1": "v"}
+	moving := events.Answer{Status: events.StatusFound, Value: []byte("old"), Owner: 1, AlsoAsk: []string{"mac"}}
 	for name, tt := range map[string]struct {
 		answer events.Answer
 		want   map[string]string
@@ -145,6 +148,7 @@ func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 		"absent":        {events.Answer{Status: events.StatusAbsent, Owner: 1}, nil, 0},
 		"damaged":       {events.Answer{Status: events.StatusError, Code: events.ErrCorrupt}, nil, 1},
 		"locked":        {events.Answer{Status: events.StatusError, Code: events.ErrBusy}, stored, 0},
+		"moving here":   {moving, stored, 0},
 		"a former copy": {events.Answer{Status: events.StatusFound, Value: []byte("old")}, stored, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {

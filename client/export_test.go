@@ -1,10 +1,13 @@
 package client
 
 import (
+	"context"
 	"net"
 	"time"
 
 	"dht/client/internal/transport"
+	"dht/events"
+	"dht/nodes/feed"
 	"dht/nodes/tcp/mux"
 )
 
@@ -68,3 +71,13 @@ func (c *Client) RedirectTCP(node string, wire net.Conn, redirected func()) {
 
 // IsPinging reports whether a ping to the given node is unanswered.
 func (c *Client) IsPinging(node string) bool { return c.router.isPinging(node) }
+
+// NewIdleMirror returns a mirror of all keys that no feed updates, and a function that compares it with the cluster.
+func (c *Client) NewIdleMirror() (_ *Mirror, compare func(context.Context) error) {
+	v := newView(c, WatchOptions{Values: events.MaxValue}, nil)
+	return &Mirror{view: v}, func(ctx context.Context) error {
+		v.lose(feed.Loss{})
+		v.nextWork()
+		return v.compare(ctx)
+	}
+}

@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -13,12 +14,14 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/client"
 	"dht/events"
+	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -453,5 +456,61 @@ func TestMirror_ItemAndClose(t *testing.T) {
 	c.put(cl, "k", "2", client.IfVersion(item.Version))
 	if value, _ := m.Get(key); string(value) != "1" {
 		t.Errorf("after Close it has %q, want 1", value)
+	}
+}
+
+// A comparison that reports success must have found every change, because the mirror then counts as current.
+func TestMirror_ComparisonFindsEachChangeOrFails(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(context.Context, *client.Client, []byte) (client.Result, error){
+		"a put": func(ctx context.Context, cl *client.Client, key []byte) (client.Result, error) {
+			return cl.Put(ctx, key, []byte("new"), client.TTL(time.Hour))
+		},
+		"an empty value": func(ctx context.Context, cl *client.Client, key []byte) (client.Result, error) {
+			return cl.Put(ctx, key, nil)
+		},
+		"a delete": func(ctx context.Context, cl *client.Client, key []byte) (client.Result, error) {
+			return cl.Delete(ctx, key)
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+			cl, key := newClient(t, bus, client.Options{}), []byte("l1")
+			m, compare := cl.NewIdleMirror()
+			_, errPut := cl.Put(t.Context(), key, []byte("old"))
+			errLoad := compare(t.Context())
+			_, errChange := change(t.Context(), cl, key)
+			if err := errors.Join(errPut, errLoad, errChange); err != nil {
+				t.Fatal(err)
+			}
+
+			for _, failing := range []events.Op{events.OpKeys, events.OpGet} {
+				bus.forge = refusing(failing, "linux")
+				err := compare(t.Context())
+				if value, _ := m.Get(key); err == nil || string(value) != "old" {
+					t.Errorf("%s: without %s, got %v and the value %q", name, failing, err, value)
+				}
+			}
+
+			bus.forge = nil
+			err := compare(t.Context())
+			got, exists := m.Item(key)
+			want, errGet := cl.Get(t.Context(), key)
+			isSame := exists == (errGet == nil) && bytes.Equal(got.Value, want.Value) && got.Expires == want.Expires
+			if err != nil || !isSame {
+				t.Errorf("%s: the mirror has %+v, %v; want %+v", name, got, err, want)
+			}
+		})
+	}
+}
+
+// refusing returns an [inProcess.forge] with which a node fails every request for op.
+func refusing(op events.Op, node string) func(events.Op, string) []string {
+	refusal := events.Answer{Node: node, Status: events.StatusError, Code: events.ErrCorrupt}
+	return func(sent events.Op, to string) []string {
+		if sent != op || to != "" && to != node {
+			return nil
+		}
+		return []string{string(events.AppendAnswers(nil, refusal))}
 	}
 }

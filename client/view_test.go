@@ -23,7 +23,8 @@ func newTestMirror(t *testing.T) (*Mirror, *view) {
 
 // putAt returns a put of the key k, whose value is its version as a number.
 func putAt(version byte) Change {
-	return Change{Type: events.EventPut, Key: []byte("k"), Version: events.Version{version}, Value: fmt.Append(nil, version)}
+	value := fmt.Append(nil, version)
+	return Change{Type: events.EventPut, Key: []byte("k"), Version: events.Version{version}, Value: value}
 }
 
 func deleteAt(version byte) Change {
@@ -112,11 +113,11 @@ func TestView_IsCurrentOnlyAfterACleanComparison(t *testing.T) {
 		want           viewState
 		comparesAgain  bool
 	}{
-		"clean":                   {before: &feed.Loss{}, want: current},
-		"a loss meanwhile":        {before: &feed.Loss{}, during: &feed.Loss{}, want: behind, comparesAgain: true},
-		"the loss goes on":        {before: &feed.Loss{Ongoing: true}, want: behind},
-		"a read has failed":       {before: &feed.Loss{}, err: events.ErrUnreachable, want: behind, comparesAgain: true},
-		"a mere fetch has failed": {err: events.ErrUnreachable, want: behind, comparesAgain: true},
+		"clean":            {before: &feed.Loss{}, want: current},
+		"a loss meanwhile": {before: &feed.Loss{}, during: &feed.Loss{}, want: behind, comparesAgain: true},
+		"the loss goes on": {before: &feed.Loss{Ongoing: true}, want: behind},
+		"a failed read":    {before: &feed.Loss{}, err: events.ErrUnreachable, want: behind, comparesAgain: true},
+		"a failed fetch":   {err: events.ErrUnreachable, want: behind, comparesAgain: true},
 	} {
 		_, v := newTestMirror(t)
 		if tt.before != nil {
@@ -181,18 +182,18 @@ func TestView_ForgetsOnlyHarmlessTombstones(t *testing.T) {
 
 func TestMirror_AppliesOnlyWhatAWriteHasStored(t *testing.T) {
 	for name, tt := range map[string]struct {
-		op      events.Op
-		request events.Request
-		result  Result
-		want    string
+		op     events.Op
+		update events.Update
+		sent   string
+		status events.Status
+		want   string
 	}{
-		"a put":              {events.OpPut, events.Request{Value: []byte("new")}, Result{Status: events.StatusStored}, "new"},
-		"an empty value":     {events.OpPut, events.Request{}, Result{Status: events.StatusStored}, ""},
-		"a delete":           {events.OpDelete, events.Request{}, Result{Status: events.StatusDeleted}, "absent"},
-		"a needless delete":  {events.OpDelete, events.Request{}, Result{Status: events.StatusAbsent}, "absent"},
-		"a failed condition": {events.OpUpdate, events.Request{Value: []byte("new")}, Result{Status: events.StatusUnchanged}, "1"},
-		"an increment": {events.OpUpdate, events.Request{Update: events.UpdateAdd, Value: []byte("2")},
-			Result{Status: events.StatusStored, Value: []byte("3")}, "3"},
+		"a put":              {events.OpPut, "", "new", events.StatusStored, "new"},
+		"an empty value":     {events.OpPut, "", "", events.StatusStored, ""},
+		"a delete":           {events.OpDelete, "", "", events.StatusDeleted, "absent"},
+		"a needless delete":  {events.OpDelete, "", "", events.StatusAbsent, "absent"},
+		"a failed condition": {events.OpUpdate, events.UpdateSet, "new", events.StatusUnchanged, "1"},
+		"an increment":       {events.OpUpdate, events.UpdateAdd, "2", events.StatusStored, "3"},
 	} {
 		m, v := newTestMirror(t)
 		_, other := newTestMirror(t)
@@ -201,10 +202,10 @@ func TestMirror_AppliesOnlyWhatAWriteHasStored(t *testing.T) {
 		all.add(other)
 		v.update(putAt(1))
 
-		tt.request.Key = []byte("k")
-		tt.result.Version = events.Version{2}
-		all.applyWrite(tt.op, &tt.request, &options{}, &tt.result)
-		clear(tt.request.Value) // the caller may reuse its buffer
+		r := events.Request{Key: []byte("k"), Update: tt.update, Value: append([]byte(nil), tt.sent...)}
+		result := Result{Status: tt.status, Version: events.Version{2}, Value: []byte("3")}
+		all.applyWrite(tt.op, &r, &options{}, &result)
+		clear(r.Value) // the caller may reuse its buffer
 		if got := valueOfK(t, m); got != tt.want {
 			t.Errorf("after %s: got %q, want %q", name, got, tt.want)
 		}
@@ -236,5 +237,53 @@ func TestMirror_OwnWriteKeepsItsExpiryTime(t *testing.T) {
 		if got := []int64{own, v.entries["k"].expires}; !slices.Equal(got, []int64{tt.want, fed.Expires}) {
 			t.Errorf("%s: the expiry times before and after the feed's report are %v", name, got)
 		}
+	}
+}
+
+// Only a key that the listing or the feed has shown during this comparison need not be read.
+func TestView_Confirm(t *testing.T) {
+	for name, tt := range map[string]struct {
+		before, during []Change
+		want           bool
+	}{
+		"the listed version":     {before: []Change{putAt(5)}, want: true},
+		"a put meanwhile":        {during: []Change{putAt(6)}, want: true},
+		"an unknown key":         {},
+		"an older version":       {before: []Change{putAt(4)}},
+		"an older put meanwhile": {during: []Change{putAt(4)}},
+		"a restored backup":      {before: []Change{putAt(6)}},
+		"a restored value":       {before: []Change{deleteAt(5)}},
+	} {
+		_, v := newTestMirror(t)
+		for _, c := range tt.before {
+			v.update(c)
+		}
+		v.round++
+		for _, c := range tt.during {
+			v.update(c)
+		}
+		if got := v.confirm([]byte("k"), events.Version{5}); got != tt.want {
+			t.Errorf("%s: confirmed is %t", name, got)
+		}
+	}
+}
+
+func TestView_ReportsEachChangeOrFallsBehind(t *testing.T) {
+	_, v := newTestMirror(t)
+	v.queue = newWatchQueue(v.client.clock)
+	v.update(putAt(1))
+	if !v.lacks(&feed.Change{Type: events.EventDelete, Key: []byte("k"), Version: events.Version{2}}) {
+		t.Error("the delete of a key that the watcher knows is no news")
+	}
+
+	v.update(deleteAt(2))
+	if got := v.queue.items[0].change.Type; got != events.EventDelete {
+		t.Errorf("the watcher gets a %s, want the delete", got)
+	}
+
+	v.queue.maxBytes = 0
+	v.update(putAt(3))
+	if _, compare, _ := v.nextWork(); !compare || v.state != behind {
+		t.Errorf("with a full queue, the state is %d, and it compares again: %t", v.state, compare)
 	}
 }

@@ -72,6 +72,8 @@ func TestRun(t *testing.T) {
 		{"all", options{}, survivor + "door/door.go:6: unreached: `isDay` is always true\n" +
 			"door: 3 caught, 1 survived, 1 unreached, 0 undecided\n"},
 		{"since", options{since: "HEAD"}, survivor + "door: 0 caught, 1 survived, 0 unreached, 0 undecided\n"},
+		{"run", options{run: "^TestBroken$", since: "HEAD"}, "door/door.go:10: unreached: `d.Refused++` is skipped\n" +
+			"door: 0 caught, 0 survived, 1 unreached, 0 undecided\n"},
 		{"only", options{only: "list.txt"}, "door: 1 caught, 0 survived, 0 unreached, 0 undecided\n"},
 	}
 	for _, test := range tests {

@@ -76,15 +76,16 @@ func (r *runner) trace(dir string) error {
 		return nil // it has no tests
 	}
 
-	list := exec.Command(r.binary(dir), "-test.list", "^(Test|Fuzz|Example).*("+r.run+")")
+	list := exec.Command(r.binary(dir), "-test.list", cmp.Or(r.run, "."))
 	list.Dir = dir
 	names, err := list.Output()
 	if err != nil {
 		return fmt.Errorf("list the tests of %s: %w", dir, err)
 	}
 
+	isBenchmark := func(name string) bool { return strings.HasPrefix(name, "Benchmark") }
 	var mu sync.Mutex
-	each(strings.Fields(string(names)), r.jobs, func(name string) {
+	each(slices.DeleteFunc(strings.Fields(string(names)), isBenchmark), r.jobs, func(name string) {
 		t := &test{dir: dir, name: name}
 		reached, ok := r.traceTest(t)
 

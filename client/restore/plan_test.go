@@ -76,48 +76,72 @@ func TestPlan_WritesWhatDiffers(t *testing.T) {
 		"a deleted key": {situation{options: all, past: pastValue(0)}, Recreate},
 		"a new key":     {situation{options: all, current: stateOf("new", 0)}, Delete},
 	} {
-		if got := actionsOf(tt.plan(t)); !slices.Equal(got, []Action{tt.want}) {
+		p := tt.plan(t)
+		if got := actionsOf(p); !slices.Equal(got, []Action{tt.want}) {
 			t.Errorf("%s: got %q, want %s", name, got, tt.want)
+		}
+		if tt.past != nil && p.buffer.String() != "old" {
+			t.Errorf("%s: the plan has saved %q, want the past value", name, &p.buffer)
 		}
 	}
 }
 
 func TestPlan_LeavesAlone(t *testing.T) {
 	all := Options{Delete: true, Expiring: true}
-	ofAuthor := Options{Delete: true, Author: "load:1"}
-	current := stateOf("new", 0)
-	uncertain := client.UncertainError{Keys: [][]byte{k}}
-
-	// wroteLast returns the guard of an undo, whose author has written k as described.
-	wroteLast := func(w ownWrite) guard {
-		return guard{writes: new(client.Writes), own: map[string]ownWrite{"k": w}}
-	}
-	restoredTo := func(s state) guard { return guard{restored: map[string]state{"k": s}} }
+	current, lock := stateOf("new", 0), stateOf("new", expiresLater)
+	uncertain := &client.UncertainError{Keys: [][]byte{k}}
 
 	for name, s := range map[string]situation{
-		"an unchanged key":                {options: all, past: pastValue(0), current: stateOf("old", 0)},
-		"a value that has expired":        {options: all, past: pastValue(expiredAt)},
-		"a lock that is held":             {past: pastValue(0), current: stateOf("new", expiresLater)},
-		"an unreadable key":               {options: all, past: pastValue(0), unavailable: true},
-		"an unreadable new key":           {options: all, current: current, unavailable: true},
-		"a key with an uncertain past":    {options: all, pastErr: &uncertain, current: current},
-		"a key in a gap":                  {options: all, pastErr: &client.GapError{}, current: current},
-		"another author's key":            {options: ofAuthor, past: pastValue(0), current: current},
-		"another author's new key":        {options: ofAuthor, current: current},
-		"an overwritten write":            {options: ofAuthor, guard: wroteLast(ownWrite{version: current.version, overwritten: true}), current: current},
-		"a write with another version":    {options: ofAuthor, guard: wroteLast(ownWrite{version: events.Version{9}}), current: current},
-		"a key that needs another action": {options: all, guard: guard{only: []Action{Recreate}}, current: current},
-		"a key changed after a restore":   {options: all, guard: restoredTo(stateOf("old", 0)), current: current},
-		"a TTL changed after a restore":   {options: all, guard: restoredTo(stateOf("new", expiresLater)), current: current},
+		"an unchanged key":          {options: all, past: pastValue(0), current: stateOf("old", 0)},
+		"a value that has expired":  {options: all, past: pastValue(expiredAt)},
+		"a lock that is held":       {past: pastValue(0), current: lock},
+		"a new key, without Delete": {current: current},
+		"a new lock":                {options: Options{Delete: true}, current: lock},
+		"an unreadable key":         {options: all, past: pastValue(0), unavailable: true},
+		"an unreadable new key":     {options: all, current: current, unavailable: true},
+		"an uncertain key":          {options: all, pastErr: uncertain, current: current},
+		"a key in a gap":            {options: all, pastErr: &client.GapError{}, current: current},
 	} {
 		if got := actionsOf(s.plan(t)); got != nil {
 			t.Errorf("%s: got %q, want no step", name, got)
 		}
 	}
+}
 
-	own := situation{options: ofAuthor, guard: wroteLast(ownWrite{version: current.version}), current: current}
-	if got := actionsOf(own.plan(t)); got == nil {
-		t.Error("the author's own write is not reverted")
+func TestPlan_UndoRevertsOnlyItsOwnWrites(t *testing.T) {
+	current := stateOf("new", 0)
+	overwritten := ownWrite{version: current.version, overwritten: true}
+	wroteLast := func(w ownWrite) guard { return guard{writes: new(client.Writes), own: map[string]ownWrite{"k": w}} }
+	restoredTo := func(s state) guard { return guard{restored: map[string]state{"k": s}} }
+	restoredToGap := guard{restored: map[string]state{}, unknown: unknown{gap: &client.GapError{}}}
+
+	for name, tt := range map[string]struct {
+		author  events.Author
+		guard   guard
+		reverts bool
+	}{
+		"the author's write":            {"load:1", wroteLast(ownWrite{version: current.version}), true},
+		"another author's key":          {"load:1", guard{}, false},
+		"an overwritten write":          {"load:1", wroteLast(overwritten), false},
+		"a write with another version":  {"load:1", wroteLast(ownWrite{version: events.Version{9}}), false},
+		"another action":                {"", guard{only: []Action{Recreate}}, false},
+		"a key as it was restored":      {"", restoredTo(current), true},
+		"a key changed after a restore": {"", restoredTo(stateOf("old", 0)), false},
+		"a TTL changed after a restore": {"", restoredTo(stateOf("new", expiresLater)), false},
+		"an unknown restored state":     {"", restoredToGap, false},
+	} {
+		for _, past := range []*client.Item{nil, pastValue(0)} {
+			o := Options{Delete: true, Author: tt.author}
+			s := situation{options: o, guard: tt.guard, past: past, current: current}
+			if got := actionsOf(s.plan(t)); (got != nil) != tt.reverts {
+				t.Errorf("%s: got the steps %q", name, got)
+			}
+		}
+	}
+
+	// An absent key looks like one that the restore has deleted.
+	if got := actionsOf(situation{guard: restoredToGap, past: pastValue(0)}.plan(t)); got != nil {
+		t.Errorf("an absent key whose restored state is unknown: got the steps %q", got)
 	}
 }
 
@@ -126,6 +150,10 @@ func TestPlan_ErrReportsWhatItLacks(t *testing.T) {
 	gap := &client.GapError{}
 	if p := (situation{pastErr: gap}).plan(t); !errors.Is(p.Err(), gap) {
 		t.Errorf("after a gap in the history: got %v", p.Err())
+	}
+
+	if p := (situation{pastErr: &client.UncertainError{Keys: [][]byte{k}}}).plan(t); p.Err() == nil {
+		t.Error("with an uncertain key: got no error")
 	}
 
 	p := situation{}.plan(t)
@@ -171,9 +199,14 @@ func TestOptions_OfAnUndo(t *testing.T) {
 	to, end, version := time.Unix(1, 0), time.Unix(2, 0), events.Version{1}
 	prefix := []byte("shop/")
 	forced := &Plan{to: to, prepared: end, options: Options{Overwrite: true, Author: "load:1"}}
-	recreating := &Plan{version: version, options: Options{Delete: true, Only: []Action{Change}}, steps: []Step{{Action: Recreate}}}
+	recreating := &Plan{
+		version: version,
+		options: Options{Delete: true, Only: []Action{Change}},
+		steps:   []Step{{Action: Recreate}},
+	}
 	deletes := client.Burst{Action: client.BurstDeleted, Prefix: prefix, End: end, Author: "@bob"}
 	locks := client.Burst{Action: client.BurstCreated, Expiring: true}
+	command := client.Operation{Author: "delete:1", Prefix: prefix, Bursts: []client.Burst{deletes, deletes}}
 
 	for name, tt := range map[string]struct{ got, want Options }{
 		"of a forced restore": {forced.UndoOptions(Result{End: end}),
@@ -184,7 +217,7 @@ func TestOptions_OfAnUndo(t *testing.T) {
 		"of a burst": {BurstOptions(deletes),
 			Options{Prefix: prefix, UnchangedSince: end, Author: "@bob", Only: []Action{Recreate}}},
 		"of a command that only deleted": {
-			OperationOptions(client.Operation{Author: "delete:1", Prefix: prefix, Bursts: []client.Burst{deletes, deletes}}),
+			OperationOptions(command),
 			Options{Prefix: prefix, Author: "delete:1", Only: []Action{Recreate}}},
 		"of a login": {OperationOptions(client.Operation{Author: "@bob", Bursts: []client.Burst{locks, deletes}}),
 			Options{Author: "@bob", Expiring: true, Only: []Action{Delete, Recreate}}},

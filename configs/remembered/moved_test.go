@@ -114,7 +114,8 @@ func TestFindMove_DefaultDirectoryMayBeOutdated(t *testing.T) {
 
 	// The node has left the default directory for a disk that is not mounted, directly or by way of another disk.
 	for _, previous := range []string{dir, filepath.Join(root, "old disk")} {
-		if err := c.SaveMachine("pi", configs.Machine{Data: filepath.Join(root, "disk"), Previous: previous}); err != nil {
+		record := configs.Machine{Data: filepath.Join(root, "disk"), Previous: previous}
+		if err := c.SaveMachine("pi", record); err != nil {
 			t.Fatal(err)
 		}
 		if move := remembered.FindMove(c, n); move == nil || !strings.Contains(move.Problem(), "although pi last ran") {

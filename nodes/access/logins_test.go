@@ -26,7 +26,8 @@ func TestUsers_PasswordAdmitsOnlyItsUser(t *testing.T) {
 
 	for owner, password := range map[string]string{"alice": ofAlice, "bob": ofBob} {
 		for _, name := range []string{"alice", "bob", "robot"} {
-			if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", name, password); (err == nil) != (name == owner) {
+			_, err := users.Authenticate(t.Context(), "10.0.0.5:1", name, password)
+			if (err == nil) != (name == owner) {
 				t.Errorf("%s logs in with the password of %s: %v", name, owner, err)
 			}
 		}

@@ -281,7 +281,8 @@ func TestRelay_InvitationEndsWithItsInviter(t *testing.T) {
 			var relay Relay
 			poll(t, &relay, Poll{ID: "id"})
 			end(t, &relay)
-			if _, err := relay.Forward(t.Context(), "192.0.2.7:1", []byte(`{"id":"id"}`)); !errors.Is(err, errNoInvitation) {
+			_, err := relay.Forward(t.Context(), "192.0.2.7:1", []byte(`{"id":"id"}`))
+			if !errors.Is(err, errNoInvitation) {
 				t.Errorf("%s: got %v, want errNoInvitation", name, err)
 			}
 		})

@@ -166,7 +166,8 @@ func TestExpiry_IsSavedForEveryKeyOfAMessage(t *testing.T) {
 		b.want(b.one(events.OpGet, key("l2")), events.StatusDeleted, "")
 
 		b.now = b.now.Add(time.Minute)
-		b.do(tt.op, events.Request{Key: []byte("l1"), Update: tt.update}, events.Request{Key: []byte("l2"), Update: tt.update})
+		b.do(tt.op, events.Request{Key: []byte("l1"), Update: tt.update},
+			events.Request{Key: []byte("l2"), Update: tt.update})
 		if saved := b.store.ExpiryWatermark(); saved.Before(expires) {
 			t.Errorf("%s: the store knows that %v has passed, but not %v", name, saved, expires)
 		}

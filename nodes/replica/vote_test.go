@@ -314,3 +314,17 @@ func TestVote_KeepsEveryPromiseOfAMessage(t *testing.T) {
 	b.crash()
 	b.want(b.one(events.OpAccept, rival), events.StatusSuperseded, "")
 }
+
+func TestVote_OnTheMapKeepsPromiseOfNextBallot(t *testing.T) {
+	b := newDiskFixture(t, cluster(1, 3))
+	next, err := json.Marshal(cluster(2, 3))
+	b.must(err)
+	r := events.Request{Map: b.Map().ID(), Value: next, Version: b.versionAt(0), Next: b.versionAt(time.Minute)}
+	if !b.one(events.OpAccept, r).Next {
+		t.Fatal("the next ballot is not promised")
+	}
+
+	rival := events.Request{Map: r.Map, Version: b.versionAt(59 * time.Second)}
+	b.crash()
+	b.want(b.one(events.OpPrepare, rival), events.StatusSuperseded, "")
+}

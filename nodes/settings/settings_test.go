@@ -207,8 +207,8 @@ func TestStore_KeysNeedNoMessages(t *testing.T) {
 	}
 }
 
-// wantNotice checks that change closes the channel on which a node waits to apply the settings, and alters the digest by
-// which its peers learn that they have missed something.
+// wantNotice checks that change closes the channel on which a node waits to apply the settings, and alters the digest
+// by which its peers learn that they have missed something.
 func wantNotice(t *testing.T, s *settings.Store, what string, change func()) {
 	t.Helper()
 	changed, digest := s.Changed(), s.Digest()

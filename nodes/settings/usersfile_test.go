@@ -127,3 +127,19 @@ func TestImportUsers_RemovalIsAnnouncedAndOffered(t *testing.T) {
 		t.Errorf("after the offer, the peer has %q, %v", usersOf(peer), err)
 	}
 }
+
+// The cluster has never had the password in this file, so only the file's node can retire it.
+func TestImportUsers_RemovalRetiresThePasswordOfTheFile(t *testing.T) {
+	s, other := storeAt(2), storeAt(1)
+	other.SetUser(file("alice:writer:1")[0])
+	importFile(t, s, revision(0, "admin:admin:0 alice:writer:9"))
+	exchange(t, s, other)
+
+	importFile(t, s, revision(0, "admin:admin:0"))
+	oldCopy := revision(0, "admin:admin:0 alice:writer:9")
+	oldCopy.Known = s.Entries()
+	importFile(t, s, oldCopy)
+	if got := usersOf(s); got != "admin:admin:0" {
+		t.Errorf("users = %s, want only admin", got)
+	}
+}

@@ -84,7 +84,8 @@ func TestJournal_ServesNothingOnceClosed(t *testing.T) {
 		t.Errorf("List: got %v, want ErrStopped", err)
 	}
 	var got error
-	j.GetAll([][]byte{key, key}, func(int, int) bool { return true }, func(_ int, _ events.Record, err error) { got = err })
+	takeAll := func(int, int) bool { return true }
+	j.GetAll([][]byte{key, key}, takeAll, func(_ int, _ events.Record, err error) { got = err })
 	if !errors.Is(got, events.ErrStopped) {
 		t.Errorf("GetAll: got %v, want ErrStopped", got)
 	}

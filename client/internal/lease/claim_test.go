@@ -157,3 +157,12 @@ func TestLease_DoneAfterSleep(t *testing.T) {
 		t.Error("the holder goes on after the sleep")
 	}
 }
+
+// A configuration dump leaves locks out, and must keep every other key.
+func TestIsLock(t *testing.T) {
+	var r register
+	r.mustAcquire(t, awake)
+	if !lease.IsLock(r.value, 1) || lease.IsLock(r.value, 0) || lease.IsLock([]byte("a session"), 1) {
+		t.Error("want only a holder's value with a TTL to count as a lock")
+	}
+}

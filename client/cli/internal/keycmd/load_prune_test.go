@@ -4,9 +4,12 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"time"
 
 	"dht/client"
+	"dht/client/cli/internal/app"
 	"dht/client/dhttest"
+	"dht/configs"
 	"dht/events"
 )
 
@@ -35,7 +38,11 @@ func TestPrune_RefusesWhatCouldDeleteTooMuch(t *testing.T) {
 }
 
 func TestPrune_SelectsOnlyWhatTheInputDescribes(t *testing.T) {
-	others := []events.KeyInfo{{Key: []byte("shop/A")}, {Key: []byte("shop/lock"), Expires: 1}, {Key: []byte("shop/prod/A")}}
+	others := []events.KeyInfo{
+		{Key: []byte("shop/A")},
+		{Key: []byte("shop/lock"), Expires: 1},
+		{Key: []byte("shop/prod/A")},
+	}
 	for name, tt := range map[string]struct {
 		loader
 		want []string
@@ -79,5 +86,22 @@ func TestPrune_SparesAKeyThatWasWrittenSinceTheListing(t *testing.T) {
 		if _, err := c.Get(t.Context(), []byte(key)); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", key, err, want)
 		}
+	}
+}
+
+// Without history nothing brings a pruned key back, so the user must agree.
+func TestPrune_AsksWithoutHistory(t *testing.T) {
+	for history, want := range map[time.Duration]bool{0: false, time.Hour: true} {
+		c := dhttest.NewCluster(t, 1, func(c *configs.Config) { c.History = history }).Client()
+		if got, err := keepsHistory(t.Context(), c); got != want || err != nil {
+			t.Errorf("with a history of %v, a prune can be undone: %t, %v", history, got, err)
+		}
+	}
+
+	l := loader{prune: true, items: 1}
+	declines := &app.App{Prompter: func(string, bool) (string, error) { return "n", nil }}
+	err := l.handleOthers(t.Context(), declines, nil, []events.KeyInfo{{Key: []byte("A")}}, true)
+	if !errors.Is(err, events.ErrRefused) {
+		t.Errorf("after the user has declined: got %v, want ErrRefused", err)
 	}
 }
