@@ -26,3 +26,14 @@ func TestDifferences_ReadsWhatTheListingDoesNotProve(t *testing.T) {
 		}
 	}
 }
+
+// A key that a transaction has locked is listed as empty, whatever its value.
+func TestDifferences_ReadsAnEmptyValue(t *testing.T) {
+	_, v := newTestMirror(t)
+	v.o.Values = 0 // otherwise every value that the listing lacks is read
+	listed := placement.Listed{KeyInfo: events.KeyInfo{Key: []byte("k")}, Nodes: []int{0}, Agreed: true}
+	d := v.differences(&lister{listState: listState{names: []string{"a"}}}, []placement.Listed{listed})
+	if d.known != nil {
+		t.Errorf("the view takes %+v from the listing", d.known)
+	}
+}

@@ -504,6 +504,26 @@ func TestMirror_ComparisonFindsEachChangeOrFails(t *testing.T) {
 	}
 }
 
+func TestMirror_ComparisonFailsWithoutTheValueOfANewKey(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+		cl := newClient(t, bus, client.Options{})
+		_, compare := cl.NewIdleMirror()
+		_, errOld := cl.Put(t.Context(), []byte("l1"), []byte("old"))
+		errLoad := compare(t.Context())
+		_, errNew := cl.Put(t.Context(), []byte("l2"), []byte("new"))
+		if err := errors.Join(errOld, errLoad, errNew); err != nil {
+			t.Fatal(err)
+		}
+
+		bus.forge = refusing(events.OpGet, "linux")
+		if compare(t.Context()) == nil {
+			t.Error("the comparison succeeds, although the mirror lacks l2")
+		}
+	})
+}
+
 // refusing returns an [inProcess.forge] with which a node fails every request for op.
 func refusing(op events.Op, node string) func(events.Op, string) []string {
 	refusal := events.Answer{Node: node, Status: events.StatusError, Code: events.ErrCorrupt}

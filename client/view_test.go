@@ -223,19 +223,25 @@ func TestMirror_OwnWriteKeepsItsExpiryTime(t *testing.T) {
 		"from the TTL":         {options{ttl: time.Second}, 0, 1000}, // the expiry clock is at 0
 		"from the option":      {options{expires: 5678}, 0, 5678},
 	} {
-		_, v := newTestMirror(t)
+		m, v := newTestMirror(t)
 		var all mirrors
 		all.add(v)
-		result := Result{Status: events.StatusStored, Version: events.Version{1}, Expires: tt.reported}
+		result := Result{Status: events.StatusStored, Version: events.Version{2}, Expires: tt.reported}
 		all.applyWrite(events.OpPut, &events.Request{Key: []byte("k")}, &tt.options, &result)
 		own := v.entries["k"].expires
 
-		fed := putAt(1)
+		// The feed reports the write with its exact expiry time, and then an older one that had none.
+		fed, late := putAt(2), putAt(1)
 		fed.ID = events.Version{1}
 		fed.Expires = 9999
+		late.ID = events.Version{2}
 		v.update(fed)
+		v.update(late)
 		if got := []int64{own, v.entries["k"].expires}; !slices.Equal(got, []int64{tt.want, fed.Expires}) {
-			t.Errorf("%s: the expiry times before and after the feed's report are %v", name, got)
+			t.Errorf("%s: the expiry times before and after the feed's reports are %v", name, got)
+		}
+		if valueOfK(t, m) == "absent" {
+			t.Errorf("%s: the key is hidden before its expiry time", name)
 		}
 	}
 }
@@ -271,6 +277,10 @@ func TestView_Confirm(t *testing.T) {
 func TestView_ReportsEachChangeOrFallsBehind(t *testing.T) {
 	_, v := newTestMirror(t)
 	v.queue = newWatchQueue(v.client.clock)
+	if !v.lacks(&feed.Change{Type: events.EventPut, Key: []byte("k"), Version: events.Version{1}}) {
+		t.Error("a new key is no news")
+	}
+
 	v.update(putAt(1))
 	if !v.lacks(&feed.Change{Type: events.EventDelete, Key: []byte("k"), Version: events.Version{2}}) {
 		t.Error("the delete of a key that the watcher knows is no news")
