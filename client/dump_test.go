@@ -160,12 +160,12 @@ func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 
 			tt.answer.Node = "linux"
 			var answered atomic.Bool
-			bus.forge = func(op events.Op, _ string) []string {
+			bus.setForge(func(op events.Op, _ string) []string {
 				if op != events.OpGet || answered.Swap(true) {
 					return nil
 				}
 				return []string{string(events.AppendAnswers(nil, tt.answer))}
-			}
+			})
 			if got, errs := dumpOf(t, cl, ""); !maps.Equal(got, tt.want) || len(errs) != tt.errors {
 				t.Errorf("%s: the dump has %q, and the errors %v", name, got, errs)
 			}

@@ -485,14 +485,14 @@ func TestMirror_ComparisonFindsEachChangeOrFails(t *testing.T) {
 			}
 
 			for _, failing := range []events.Op{events.OpKeys, events.OpGet} {
-				bus.forge = refusing(failing, "linux")
+				bus.setForge(refusing(failing, "linux"))
 				err := compare(t.Context())
 				if value, _ := m.Get(key); err == nil || string(value) != "old" {
 					t.Errorf("%s: without %s, got %v and the value %q", name, failing, err, value)
 				}
 			}
 
-			bus.forge = nil
+			bus.setForge(nil)
 			err := compare(t.Context())
 			got, exists := m.Item(key)
 			want, errGet := cl.Get(t.Context(), key)
@@ -517,7 +517,7 @@ func TestMirror_ComparisonFailsWithoutTheValueOfANewKey(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		bus.forge = refusing(events.OpGet, "linux")
+		bus.setForge(refusing(events.OpGet, "linux"))
 		if compare(t.Context()) == nil {
 			t.Error("the comparison succeeds, although the mirror lacks l2")
 		}
