@@ -297,7 +297,10 @@ func TestServer_InDoubt(t *testing.T) {
 	var inDoubt atomic.Bool
 	checked := make(chan struct{}, 100)
 	server, node := newServer(t, connect(t, b), onlyLinux(t), "linux", func(o *bus.Options) {
-		o.InDoubt = func() bool { checked <- struct{}{}; return inDoubt.Load() }
+		o.InDoubt = func() bool {
+			defer func() { checked <- struct{}{} }() // after the load, because the test then changes the value
+			return inDoubt.Load()
+		}
 	})
 	serveAll(t, server)
 	for _, op := range []events.Op{events.OpPut, events.OpGet, events.OpDelete} {

@@ -4,8 +4,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/redis/redistest"
 )
 
 // A script that reads, decides and writes is atomic, through any node and with any number of copies.
@@ -80,30 +83,48 @@ func TestScripts_KnownEverywhere(t *testing.T) {
 // A message from a script or a transaction is published once, after the commit, however often it was retried.
 func TestScripts_PublishOnce(t *testing.T) {
 	t.Parallel()
-	s := clusterWithBus(t, 3)
-	subscriber := connect(t, s.addr("linux"))
-	subscriber.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+	t.Run("real time", func(t *testing.T) {
+		s := clusterWithBus(t, 3)
+		publishOnce(twin{T: t, connect: func(node string) *rawClient { return connect(t, s.addr(node)) }})
+	})
+	t.Run("virtual time", func(t *testing.T) { // the strict twin; see [withStrictTwin]
+		synctest.Test(t, func(t *testing.T) {
+			bus := &fakeBus{listeners: map[*busEndpoint]func(channel, message []byte){}}
+			withBus := func(o *redistest.Options) { o.Channels = &busEndpoint{bus} }
+			listeners := serveOverPipes(t, nodetest.NewCluster(t, nodetest.Three(1, 3)), withBus)
+			dial := func(node string) *rawClient { return listeners[node].connect(t) }
+			publishOnce(twin{T: t, connect: dial, strict: true})
+		})
+	})
+}
+
+func publishOnce(c twin) {
 	const clients, each = 6, 10
-	concurrently(t, s, clients, func(v *rawClient, i int) {
+	const script = `EVAL "local n = redis.call('incr',KEYS[1]) redis.call('publish','news',n) return n" 1 l1`
+	subscriber := c.connect("linux")
+	subscriber.want("SUBSCRIBE news", "*3\r\n$9\r\nsubscribe\r\n$4\r\nnews\r\n:1\r\n")
+
+	var scripts, blocks redistest.Outcomes
+	c.concurrently(clients, func(v *rawClient, i int) {
 		for range each {
 			if i%2 == 0 {
-				v.do(`EVAL "local n = redis.call('incr',KEYS[1]) redis.call('publish','news',n) return n" 1 l1`)
-				continue
-			}
-			v.send("MULTI\r\nINCR l1\r\nPUBLISH news x\r\nEXEC\r\n")
-			for range 4 {
-				v.reply()
+				c.count(&scripts, v.do(script))
+			} else {
+				c.count(&blocks, v.exec("INCR l1", "PUBLISH news x"))
 			}
 		}
 	})
-	connect(t, s.addr("mac")).do("PUBLISH news end")
+	c.connect("mac").do("PUBLISH news end")
+
 	received := map[string]int{}
 	for text := ""; text != "end"; received[text]++ {
 		text = strings.Split(subscriber.reply(), "\r\n")[6]
+		if text != "x" && received[text] > 0 {
+			c.Errorf("the number %s is published twice", text)
+		}
 	}
-	if received["x"] != clients/2*each || len(received) != clients/2*each+2 {
-		t.Errorf("received %v, want each message once", received)
-	}
+	c.wantApplied(&blocks, received["x"])
+	c.wantApplied(&scripts, len(received)-2) // all but x and end
 }
 
 // With many clients on one key, all make progress, and a failing script does not affect the others.

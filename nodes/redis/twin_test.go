@@ -40,7 +40,7 @@ func withStrictTwin(t *testing.T, copies events.Copies, test func(twin)) {
 }
 
 // serveOverPipes serves the nodes of c with the product's timeouts and no sockets. A node's name is its address.
-func serveOverPipes(t *testing.T, c *nodetest.Cluster) map[string]*inMemory {
+func serveOverPipes(t *testing.T, c *nodetest.Cluster, adjust ...func(*redistest.Options)) map[string]*inMemory {
 	listeners := map[string]*inMemory{}
 	o := redistest.Options{Peers: map[string]string{}, Timeout: paxos.WriteTimeout, Meet: true}
 	for name := range c.Nodes {
@@ -53,6 +53,10 @@ func serveOverPipes(t *testing.T, c *nodetest.Cluster) map[string]*inMemory {
 	}
 
 	for name, l := range listeners {
+		o := o
+		for _, f := range adjust {
+			f(&o)
+		}
 		serveOn(t, l, c.Nodes[name], o)
 	}
 	return listeners
