@@ -11,7 +11,7 @@ import (
 	"dht/nodes/feed"
 )
 
-// newTestMirror returns a mirror that nothing feeds, and whose first comparison has ended.
+// newTestMirror returns a mirror that nothing feeds, and whose first comparison is complete.
 func newTestMirror(t *testing.T) (*Mirror, *view) {
 	c := New(nil, Options{})
 	t.Cleanup(c.cancel)
