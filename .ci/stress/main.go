@@ -4,6 +4,7 @@
 //
 //	go run ./.ci/stress -for 10m ./nodes/redis ./client
 //	go run ./.ci/stress -for 2m -short=false -run TestRun_ ./client/cli
+//	go run ./.ci/stress -for 5m -race -j 2 ./nodes/redis
 //
 // It builds each test binary once, and runs several copies at a time, every second one under .ci/stall. The packages
 // take turns until the time is up, and each runs at least once. It retries nothing: every failure is counted, and the
@@ -30,6 +31,7 @@ type options struct {
 	duration time.Duration
 	copies   int
 	short    bool
+	race     bool
 	run      string
 }
 
@@ -44,6 +46,7 @@ func main() {
 	flag.DurationVar(&o.duration, "for", 10*time.Minute, "start no further run after this `time`")
 	flag.IntVar(&o.copies, "j", 4, "processes at once")
 	flag.BoolVar(&o.short, "short", true, "run only the short tests")
+	flag.BoolVar(&o.race, "race", false, "use the race detector, whose slowness leads to other orders of events")
 	flag.StringVar(&o.run, "run", "", "run only the tests that match this `pattern`")
 	flag.Parse()
 
@@ -60,18 +63,18 @@ func stress(o options, patterns []string) error {
 	}
 	defer os.RemoveAll(dir)
 
-	binaries, err := build(dir, patterns)
+	binaries, err := build(dir, o.race, patterns)
 	if err != nil {
 		return err
 	}
 
-	results := newTally(o.short)
+	results := newTally(o)
 	repeat(o, binaries, results)
 	return errors.Join(results.print(os.Stdout), results.err())
 }
 
 // build compiles the tests of the packages that match patterns, or of all, into dir.
-func build(dir string, patterns []string) (binaries []binary, _ error) {
+func build(dir string, race bool, patterns []string) (binaries []binary, _ error) {
 	if len(patterns) == 0 {
 		patterns = []string{"./..."}
 	}
@@ -85,7 +88,11 @@ func build(dir string, patterns []string) (binaries []binary, _ error) {
 
 	for i, importPath := range strings.Fields(string(out)) {
 		b := binary{pkg: "." + strings.TrimPrefix(importPath, "dht"), path: filepath.Join(dir, strconv.Itoa(i)+".test")}
-		if out, err := exec.Command("go", "test", "-vet=off", "-c", "-o", b.path, b.pkg).CombinedOutput(); err != nil {
+		compile := exec.Command("go", "test", "-vet=off", fmt.Sprint("-race=", race), "-c", "-o", b.path, b.pkg)
+		if race {
+			compile.Env = append(os.Environ(), "CGO_ENABLED=1")
+		}
+		if out, err := compile.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("build the tests of %s: %w\n%s", b.pkg, err, out)
 		}
 		binaries = append(binaries, b)

@@ -47,15 +47,15 @@ func (c *count) add(failed bool, message string, stalled bool) {
 
 // tally counts results. Its method add is safe for concurrent use.
 type tally struct {
-	short bool
+	options options
 
 	mu       sync.Mutex
 	packages map[string]count
 	tests    map[testID]count
 }
 
-func newTally(short bool) *tally {
-	return &tally{short: short, packages: map[string]count{}, tests: map[testID]count{}}
+func newTally(o options) *tally {
+	return &tally{options: o, packages: map[string]count{}, tests: map[testID]count{}}
 }
 
 var (
@@ -143,8 +143,11 @@ func (t *tally) failedTests() []testID {
 // command returns a command that runs a test as often as it has run here, as at its first failure.
 func (t *tally) command(id testID, c count) string {
 	words := []string{"go test -failfast -count", fmt.Sprint(c.runs)}
-	if t.short {
+	if t.options.short {
 		words = append(words, "-short")
+	}
+	if t.options.race {
+		words = append(words, "-race")
 	}
 	if c.stalled {
 		words = append(words, `-exec "$PWD/.ci/stall"`)

@@ -19,7 +19,7 @@ func TestTally(t *testing.T) {
     --- FAIL: TestB/case (0.00s)
 FAIL
 `
-	results := newTally(true)
+	results := newTally(options{short: true})
 	if results.err() == nil {
 		t.Error("it is no error that no test has run")
 	}
@@ -40,5 +40,12 @@ FAIL
 		`TestB 1 2 b_test.go:9: got 1, want 2 go test -failfast -count 2 -short -exec "$PWD/.ci/stall" -run '^TestB$' ./p`
 	if got := strings.Join(strings.Fields(out.String()), " "); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestTally_RepeatsWithTheRaceDetector(t *testing.T) {
+	got := newTally(options{race: true}).command(testID{"./p", "TestA"}, count{runs: 2})
+	if want := "go test -failfast -count 2 -race -run '^TestA$' ./p"; got != want {
+		t.Errorf("got %s, want %s", got, want)
 	}
 }
