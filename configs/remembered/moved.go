@@ -92,7 +92,8 @@ func (m *Move) Advice(start string) string {
 	last := shellword.Path(m.last)
 	switch m.kind {
 	case lastIsEmpty:
-		return fmt.Sprintf("mount or restore the first; to use the second, run: %s --data %s", start, shellword.Path(m.other))
+		return fmt.Sprintf("mount or restore the first, because the second may be outdated; "+
+			"if you have moved the data to the second, run: %s --data %s", start, shellword.Path(m.other))
 	case otherIsEmpty:
 		return fmt.Sprintf("to keep the keys, set data or --data to the directory that has them; "+
 			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(unusedName(m.last)))
