@@ -41,6 +41,30 @@ func listenTo(t *testing.T, c *bus.Channels) (sizes chan int, losses chan publis
 	return sizes, losses
 }
 
+// Listen waits for no timeout while the other nodes respond, and receives what they publish at once afterwards.
+func TestChannels_ConfirmWithoutDelay(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		dial, _ := inProcess(t)
+		conn, linux, mac, _ := pair(t, dial)
+		needs.Until(t, "mac counts as down", func() bool { return linux.Members().Up("mac", time.Now()) })
+		channels := channelsOf(t, conn, linux)
+		<-time.After(time.Minute) // until the third node counts as down
+
+		began := time.Now()
+		sizes, _ := listenTo(t, channels)
+		if took := time.Since(began); took > 0 {
+			t.Errorf("Listen took %v, want no delay", took)
+		}
+
+		if err := channelsOf(t, conn, mac).Publish([]byte("news"), []byte("hello")); err != nil {
+			t.Fatal(err)
+		}
+		if size := <-sizes; size != len("hello") {
+			t.Errorf("received %d bytes, want hello", size)
+		}
+	})
+}
+
 // A number that is drawn without a message stands for a message that is lost on the way.
 func TestChannels_ReportLostMessages(t *testing.T) {
 	needs.VirtualTime(t, func(t *testing.T) {

@@ -1,8 +1,10 @@
 package redis_test
 
 import (
+	"bytes"
 	"context"
 	"net"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,7 +50,7 @@ func serveOverPipes(t *testing.T, c *nodetest.Cluster, adjust ...func(*redistest
 		o.Peers[name] = name
 	}
 	o.Connect = func(_ context.Context, name string, _ time.Duration) (net.Conn, time.Duration, error) {
-		conn, err := listeners[name].dial()
+		conn, err := listeners[name].dialPeer()
 		return conn, 0, err
 	}
 
@@ -60,6 +62,46 @@ func serveOverPipes(t *testing.T, c *nodetest.Cluster, adjust ...func(*redistest
 		serveOn(t, l, c.Nodes[name], o)
 	}
 	return listeners
+}
+
+// dialPeer is like dial, but the connection has buffers, as a socket has. A node relies on them: it writes a small
+// request from the goroutine that reads the replies, which would deadlock on a plain pipe.
+func (l *inMemory) dialPeer() (net.Conn, error) {
+	server, err := l.dial()
+	if err != nil {
+		return nil, err
+	}
+
+	here, there := net.Pipe()
+	go copyBuffered(server, there)
+	go copyBuffered(there, server)
+	return here, nil
+}
+
+// copyBuffered copies from one connection to the other until either is closed. It then closes the other.
+// synctest.Test waits for it.
+func copyBuffered(to, from net.Conn) {
+	chunks := make(chan []byte, 1<<12)
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		defer close(chunks)
+		buffer := make([]byte, 32<<10)
+		for {
+			n, err := from.Read(buffer)
+			if err != nil {
+				return
+			}
+			chunks <- bytes.Clone(buffer[:n])
+		}
+	})
+
+	for chunk := range chunks {
+		if _, err := to.Write(chunk); err != nil {
+			from.Close() // which ends the reader
+		}
+	}
+	reader.Wait()
+	to.Close()
 }
 
 // concurrently calls do for the given number of clients at once, spread over all nodes.

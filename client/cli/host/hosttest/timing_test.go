@@ -6,6 +6,7 @@ import (
 	"errors"
 	"iter"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -43,6 +44,45 @@ func TestClient_DoesNotWaitForStoppedOwner(t *testing.T) {
 		_, err = cl.Put(t.Context(), []byte("k"), []byte("w"))
 		if took := time.Since(start); !errors.Is(err, events.ErrUnknown) || took > 12*time.Second {
 			t.Errorf("Put returned %v after %v, want an unknown outcome within 12s", err, took)
+		}
+	})
+}
+
+// A coordinator deduplicates requests. So an unanswered request, even a conditional one, is resent and marked as
+// resent.
+func TestClient_ResendsToTheCoordinator(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		inProcess := nats.InProcessServer(serverInProcess(t))
+		nodes := hosttest.Cluster(t, nodetest.Three(1, 3), "nats://127.0.0.1:1", inProcess)
+		conn, err := nats.Connect("", inProcess)
+		must(t, err)
+		defer conn.Close()
+		sent, err := conn.SubscribeSync("dht.update")
+		must(t, err)
+		cl, err := client.Connect(client.Options{Conn: conn, Timeout: time.Second, Route: client.RouteBroadcast})
+		must(t, err)
+		defer cl.Close()
+		_, _, err = cl.Add(t.Context(), []byte("m"), 1)
+		must(t, err)
+
+		// No write is sent to a node that counts as down, so a heartbeat follows the stop.
+		heartbeat := events.Beat{Node: "mac", Run: events.NewClock(time.Now).Next(), Map: nodes["mac"].Info().Map}
+		hosttest.Close(t, nodes["mac"])
+		synctest.Wait()
+		must(t, conn.Publish(events.NewSubjects("").Beat("mac"), heartbeat.Message()))
+		synctest.Wait()
+		if _, _, err := cl.Add(t.Context(), []byte("m"), 1); !errors.Is(err, events.ErrUnknown) {
+			t.Fatalf("Add returned %v, want an unknown outcome", err)
+		}
+
+		for i, isResend := range []bool{false, false, true} {
+			m, err := sent.NextMsg(time.Minute)
+			must(t, err)
+			requests, err := events.DecodeRequestsOf(events.OpUpdate, m.Data)
+			must(t, err)
+			if r := requests[0]; r.To != "mac" || (r.Sent != 0) != isResend {
+				t.Errorf("message %d is %s; want it for mac, and marked as a resend: %t", i+1, m.Data, isResend)
+			}
 		}
 	})
 }
