@@ -6,10 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"dht/events"
 	"dht/events/collection"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
 )
 
 // overflow is a script that writes its first key, and then hides that its second key is full.
@@ -17,31 +19,43 @@ const overflow = `EVAL "redis.call('hincrby',KEYS[1],'n',100) ` +
 	`redis.pcall('hset',KEYS[2],'f',string.rep('x',300000))" 2 l l2`
 
 func TestGroupCommit_RollsBackOnlyWhatMeetsAFullCollection(t *testing.T) {
-	needs.Speed(t) // its scripts build megabytes, and a group that runs too long is split
+	needs.Speed(t) // its scripts build megabytes
 	t.Parallel()
-	const rounds = 8
 	for _, copies := range []events.Copies{1, 3} {
 		for _, entry := range []string{"linux", "mac"} {
-			s, stored := countingCluster(t, copies, "l")
-			v := connect(t, s.addr(entry))
-			v.want("DHT LEVEL all", "+OK\r\n")
-
-			var lines []string
-			for i := range rounds {
-				lines = append(lines, fmt.Sprintf("HINCRBY l n 1 => :%d ", i+1), overflow+" => -TOOLARGE",
-					"MULTI => +OK", overflow+" => +QUEUED", "EXEC => -TOOLARGE",
-					"MULTI => +OK", "DEL l => +QUEUED", overflow+" => +QUEUED", "SET l2 v => +QUEUED", "EXEC => -TOOLARGE")
-			}
-			v.wantPipeline(lines...)
-
-			v.wantPipeline(fmt.Sprint("HGET l n => $1 ", rounds), "EXISTS l2 => :0")
-			wantRefusals(t, s, fmt.Sprint(entry, " collection-full EXEC,EVAL l2 ", 3*rounds))
-
-			needs.Until(t, "the event of a write", func() bool { return stored.Load() > 0 })
-			if stored.Load() >= rounds { // a stalled machine may split a group, but not into single commands
-				t.Errorf("copies = %s, through %s: each increment was stored by itself", copies, entry)
-			}
+			t.Run(fmt.Sprint(copies, " copies through ", entry), func(t *testing.T) {
+				// In real time, a group that runs too long is split.
+				synctest.Test(t, func(t *testing.T) { overflowInGroups(t, copies, entry) })
+			})
 		}
+	}
+}
+
+func overflowInGroups(t *testing.T, copies events.Copies, entry string) {
+	const rounds = 8
+	c, stored := countingNodes(t, copies, "l")
+	listeners := serveOverPipes(t, c)
+	s := &servers{byName: map[string]*redistest.Server{}}
+	for name, l := range listeners {
+		s.byName[name] = l.server
+	}
+	v := listeners[entry].connect(t)
+	v.want("DHT LEVEL all", "+OK\r\n")
+
+	var lines []string
+	for i := range rounds {
+		lines = append(lines, fmt.Sprintf("HINCRBY l n 1 => :%d ", i+1), overflow+" => -TOOLARGE",
+			"MULTI => +OK", overflow+" => +QUEUED", "EXEC => -TOOLARGE",
+			"MULTI => +OK", "DEL l => +QUEUED", overflow+" => +QUEUED", "SET l2 v => +QUEUED", "EXEC => -TOOLARGE")
+	}
+	v.wantPipeline(lines...)
+
+	v.wantPipeline(fmt.Sprint("HGET l n => $1 ", rounds), "EXISTS l2 => :0")
+	wantRefusals(t, s, fmt.Sprint(entry, " collection-full EXEC,EVAL l2 ", 3*rounds))
+
+	needs.Until(t, "the event of a write", func() bool { return stored.Load() > 0 })
+	if stored.Load() >= rounds {
+		t.Error("each increment was stored by itself")
 	}
 }
 

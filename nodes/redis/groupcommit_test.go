@@ -45,6 +45,12 @@ func amongHashWrites(lines ...string) []string {
 
 // countingCluster is like clusterOf, and counts the values that are stored for a key.
 func countingCluster(t *testing.T, copies events.Copies, key string) (*servers, *atomic.Int64) {
+	c, stored := countingNodes(t, copies, key)
+	return serve(t, c, redistest.Options{Meet: true}), stored
+}
+
+// countingNodes returns nodes without servers, and counts the values that are stored for a key.
+func countingNodes(t *testing.T, copies events.Copies, key string) (*nodetest.Cluster, *atomic.Int64) {
 	var stored atomic.Int64
 	var versions sync.Map
 	c := nodetest.NewCluster(t, nodetest.Three(1, copies))
@@ -56,7 +62,7 @@ func countingCluster(t *testing.T, copies events.Copies, key string) (*servers, 
 			stored.Add(1)
 		}
 	}
-	return serve(t, c, redistest.Options{Meet: true}), &stored
+	return c, &stored
 }
 
 func TestGroupCommit_CommitsTogether(t *testing.T) {

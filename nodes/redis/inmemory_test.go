@@ -17,6 +17,7 @@ type inMemory struct {
 	conns   chan net.Conn
 	closed  chan struct{}
 	closing sync.Once
+	server  *redistest.Server // set by serveOverPipes
 }
 
 func newInMemory() *inMemory {

@@ -2,14 +2,13 @@ package redis_test
 
 import (
 	"bufio"
-	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/events"
@@ -201,23 +200,24 @@ func TestMonitor_SlowReader(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	const patience = 5 * time.Minute // for the race detector, on a busy machine
-	s := serve(t, nodetest.NewCluster(t, nodetest.Three(1, 1)), redistest.Options{ClientTimeout: patience})
-	watcher, v := monitor(t, s.addr("linux")), connect(t, s.addr("linux"))
-	small := watcher.Conn.(*net.TCPConn).SetReadBuffer(64 << 10) // otherwise the kernel may buffer all the lines
-	if err := errors.Join(small, watcher.SetDeadline(time.Now().Add(patience)), v.SetDeadline(time.Now().Add(patience))); err != nil {
-		t.Fatal(err)
-	}
-	const commands, batch = 800, 50
-	pipeline := strings.Repeat("EXISTS"+strings.Repeat(" l"+strings.Repeat("x", 1000), 30)+"\r\n", batch)
+	synctest.Test(t, slowMonitor)
+}
+
+func slowMonitor(t *testing.T) {
+	l := serveInMemory(t, redistest.Options{})
+	watcher, v := l.connect(t), l.connect(t)
+	watcher.want("MONITOR", "+OK\r\n")
+
+	const commands = 800
+	long := "EXISTS" + strings.Repeat(" l"+strings.Repeat("x", 1000), 30)
 	began := time.Now()
-	for range commands / batch {
-		v.send(pipeline)
-		for range batch {
-			v.reply()
-		}
+	for range commands {
+		v.want(long, ":0\r\n")
 	}
-	t.Logf("%d commands took %v", commands, time.Since(began))
+	if took := time.Since(began); took > 0 {
+		t.Errorf("the monitor has delayed the commands by %v", took)
+	}
+
 	lost, read := 0, 0
 	for lost+read < commands {
 		_, line, _ := strings.Cut(watcher.reply(), "] ") // a regular expression would take minutes
@@ -232,7 +232,9 @@ func TestMonitor_SlowReader(t *testing.T) {
 		t.Errorf("of %d lines, %d were read and %d lost; want some of each, adding up", commands, read, lost)
 	}
 	v.want("PING", "+PONG\r\n")
-	watcher.wantShown(`"PING"`)
+	if got := watcher.reply(); !strings.HasSuffix(got, "] \"PING\"\r\n") {
+		t.Errorf("the monitor receives %q after it has caught up, want the PING", got)
+	}
 }
 
 // A monitor that does not read is disconnected after the client timeout.

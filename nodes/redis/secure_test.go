@@ -10,6 +10,7 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -31,6 +32,15 @@ type secureServer struct {
 
 func serveSecurely(t *testing.T, o redistest.Options) secureServer {
 	t.Helper()
+	forClients := requireLogins(t, &o)
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	s := serveAt(t, "127.0.0.1:0", c.Nodes["linux"], o)
+	return secureServer{s, s.Addr().String(), o.Users, forClients}
+}
+
+// requireLogins adds TLS and the users of a [secureServer] to o, and returns the TLS configuration for clients.
+func requireLogins(t *testing.T, o *redistest.Options) *tls.Config {
+	t.Helper()
 	dir := t.TempDir()
 	authority, err := certs.OpenAuthority(dir, "test")
 	if err == nil {
@@ -43,9 +53,7 @@ func serveSecurely(t *testing.T, o redistest.Options) secureServer {
 		t.Fatal(err)
 	}
 	o.TLS, o.Users = node.Server(), access.NewUsers(logins(string(hash), access.Reader, access.Writer, access.Admin))
-	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	s := serveAt(t, "127.0.0.1:0", c.Nodes["linux"], o)
-	return secureServer{s, s.Addr().String(), o.Users, client.Client()}
+	return client.Client()
 }
 
 func logins(hash string, roles ...access.Role) (list []access.Account) {
@@ -78,8 +86,17 @@ func TestSecure_SlowButSteady(t *testing.T) {
 		t.Skip("takes long")
 	}
 	t.Parallel()
-	const slow = time.Second // long, because the kernel probes a closed TCP window less and less often
-	v := serveSecurely(t, redistest.Options{ClientTimeout: slow}).connect(t, access.Writer)
+	synctest.Test(t, readSlowlyOverTLS)
+}
+
+func readSlowlyOverTLS(t *testing.T) {
+	const slow = time.Second
+	o := redistest.Options{ClientTimeout: slow}
+	forClients := requireLogins(t, &o)
+	conn := tls.Client(serveInMemory(t, o).connect(t).Conn, forClients)
+	v := &rawClient{t, conn, bufio.NewReader(conn)}
+	v.want("AUTH writer secret", "+OK\r\n")
+
 	v.send(command("SET", "l1", string(large)))
 	v.reply()
 	const count = 12

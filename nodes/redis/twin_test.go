@@ -13,6 +13,7 @@ import (
 	"dht/nodes/nodetest"
 	"dht/nodes/paxos"
 	"dht/nodes/redis/redistest"
+	"dht/nodes/tcp"
 )
 
 // twin is a cluster of three nodes for a test whose results depend on the nodes' speed; see [withStrictTwin].
@@ -49,33 +50,32 @@ func serveOverPipes(t *testing.T, c *nodetest.Cluster, adjust ...func(*redistest
 		listeners[name] = newInMemory()
 		o.Peers[name] = name
 	}
-	o.Connect = func(_ context.Context, name string, _ time.Duration) (net.Conn, time.Duration, error) {
-		conn, err := listeners[name].dialPeer()
-		return conn, 0, err
-	}
+	o.Connect = connectOver(listeners)
 
 	for name, l := range listeners {
 		o := o
 		for _, f := range adjust {
 			f(&o)
 		}
-		serveOn(t, l, c.Nodes[name], o)
+		l.server = serveOn(t, l, c.Nodes[name], o)
 	}
 	return listeners
 }
 
-// dialPeer is like dial, but the connection has buffers, as a socket has. A node relies on them: it writes a small
-// request from the goroutine that reads the replies, which would deadlock on a plain pipe.
-func (l *inMemory) dialPeer() (net.Conn, error) {
-	server, err := l.dial()
-	if err != nil {
-		return nil, err
-	}
+// connectOver lets a node reach the listeners, by address. Its connections have buffers, as sockets have. A node relies
+// on them: it writes a small request from the goroutine that reads the replies, which would deadlock on a plain pipe.
+func connectOver(listeners map[string]*inMemory) tcp.ConnectFunc {
+	return func(_ context.Context, addr string, _ time.Duration) (net.Conn, time.Duration, error) {
+		server, err := listeners[addr].dial()
+		if err != nil {
+			return nil, 0, err
+		}
 
-	here, there := net.Pipe()
-	go copyBuffered(server, there)
-	go copyBuffered(there, server)
-	return here, nil
+		here, there := net.Pipe()
+		go copyBuffered(server, there)
+		go copyBuffered(there, server)
+		return here, 0, nil
+	}
 }
 
 // copyBuffered copies from one connection to the other until either is closed. It then closes the other.

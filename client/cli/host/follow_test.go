@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/nats-io/nats-server/v2/server"
 	"github.com/nats-io/nats.go"
 
 	"dht/client"
@@ -29,20 +30,48 @@ func (f *follower) message() *nats.Msg {
 	return m
 }
 
+// inProcessServerWith starts a NATS server without sockets, and returns the option that connects to it.
+func inProcessServerWith(t *testing.T, config string) nats.Option {
+	t.Helper()
+	o := &server.Options{}
+	if err := o.ProcessConfigString(config); err != nil {
+		t.Fatal(err)
+	}
+	o.DontListen = true
+	o.NoSigs = true
+	o.NoSystemAccount = true
+
+	s, err := server.NewServer(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Start()
+	t.Cleanup(s.Shutdown)
+	return nats.InProcessServer(s)
+}
+
 func TestGateway_ReplacesUnansweredStreamsAcrossAccounts(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
 	}
-	t.Parallel()
+	needs.VirtualTime(t, replaceUnansweredStreams)
+}
+
+func replaceUnansweredStreams(t *testing.T) {
 	guide, err := os.ReadFile("../../../docs/guides/nats-servers.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, accounts, _ := strings.Cut(string(guide), "accounts {")
 	accounts, _, _ = strings.Cut(accounts, "```")
-	url := serverWith(t, "accounts {"+accounts)
-	hosttest.Cluster(t, oneNode, url, nats.UserInfo("nodes", "secret"))
-	p := newPlainClient(t, client.Options{Servers: []string{url}, User: "app", Password: "secret"})
+	inProcess := inProcessServerWith(t, "accounts {"+accounts)
+	hosttest.Cluster(t, oneNode, "nats://127.0.0.1:1", inProcess, nats.UserInfo("nodes", "secret"))
+	conn, err := nats.Connect("", inProcess, nats.UserInfo("app", "secret"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	p := plainClient{t: t, conn: conn}
 
 	// The oldest stream is answered.
 	seen := make(chan *nats.Msg, 1000)
