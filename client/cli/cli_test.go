@@ -39,7 +39,16 @@ func TestMain(m *testing.M) {
 		}
 	}
 	needs.Overlap()
-	testscript.Main(m, map[string]func(){"dht": func() { os.Exit(cli.Main()) }, "nats-server": natsServer})
+	testscript.Main(m, map[string]func(){"dht": program, "nats-server": natsServer})
+}
+
+// program is dht for the scripts. Its completions wait as long as a busy machine needs, but not a whole
+// [needs.Patience], because they wait for stopped nodes too. TestCompletion_GivesUp keeps the product's timeout.
+func program() {
+	if slices.Contains(os.Args, "__complete") {
+		os.Exit(cli.CompleteWithin(5 * time.Second))
+	}
+	os.Exit(cli.Main())
 }
 
 // TestScripts runs every script in its own directory and on its own ports. See setup for a script's environment.
