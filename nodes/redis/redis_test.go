@@ -51,9 +51,12 @@ func (v *rawClient) send(text string) {
 	}
 }
 
-// reply reads one reply of any kind, verbatim.
+// reply reads one reply of any kind, verbatim. Like send, it renews the deadline.
 func (v *rawClient) reply() string {
 	v.Helper()
+	if v.in.Buffered() == 0 {
+		_ = v.SetDeadline(time.Now().Add(needs.Patience))
+	}
 	line, err := v.in.ReadString('\n')
 	if err != nil {
 		v.Fatalf("read a reply: %v after %q", err, line)
