@@ -217,12 +217,18 @@ func (r *reader) monitor(line, want string) {
 // kill runs a pkill command, and waits until the process is gone. It spares the nodes of other tests.
 func (r *reader) kill(line string) {
 	r.t.Helper()
-	line += fmt.Sprint(" -P ", r.up.Process.Pid)
-	if out, err := r.command(line).CombinedOutput(); err != nil {
+	// The process ID is an argument of the shell, because in the line its digits could be taken for a port.
+	amongChildren := func(line string) *exec.Cmd {
+		cmd := r.command(line + ` -P "$1"`)
+		cmd.Args = append(cmd.Args, "sh", fmt.Sprint(r.up.Process.Pid))
+		return cmd
+	}
+
+	if out, err := amongChildren(line).CombinedOutput(); err != nil {
 		r.t.Fatalf("$ %s: %v: %s", line, err, out)
 	}
 	needs.Until(r.t, "the process exits", func() bool {
-		return r.command(strings.Replace(line, "pkill", "pgrep", 1)).Run() != nil
+		return amongChildren(strings.Replace(line, "pkill", "pgrep", 1)).Run() != nil
 	})
 }
 
