@@ -1,22 +1,29 @@
 package redis_test
 
 import (
+	"fmt"
+	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis"
+	"dht/nodes/redis/redistest"
 )
 
 // startSlowClients connects clients, of which half are idle and half send one byte per second, until the test ends.
-func startSlowClients(t *testing.T, addr string, clients int) {
+func startSlowClients(t *testing.T, dial func() (net.Conn, error), clients int) {
 	t.Helper()
 	const command = "*2\r\n$3\r\nGET\r\n$2\r\nl1\r\n"
 	conns := make([]net.Conn, clients)
 	for i := range conns {
-		conn, err := net.Dial("tcp", addr)
+		conn, err := dial()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -50,13 +57,14 @@ func startSlowClients(t *testing.T, addr string, clients int) {
 }
 
 // 1,000 slow clients do not increase the latency of another. Requests alternate between a node process with slow
-// clients and one without, so that other load on the machine affects both.
+// clients and one without, so that other load on the machine affects both. The nodes disconnect no client, however slow
+// the machine makes it. The strict twin is TestServer_SlowClientsAtDefaultTimeout.
 func TestServer_SlowClientsDoNotDelayOthers(t *testing.T) {
 	needs.Speed(t)
 	crowded, _ := startPair(t)
 	quiet, _ := startPair(t)
 	beside, alone := connect(t, crowded), connect(t, quiet)
-	startSlowClients(t, crowded, 1000)
+	startSlowClients(t, func() (net.Conn, error) { return net.Dial("tcp", crowded) }, 1000)
 	const rounds = 2000
 	took := map[string][]time.Duration{}
 	for range rounds {
@@ -89,4 +97,52 @@ func TestServer_SlowClientsDoNotDelayOthers(t *testing.T) {
 				command, with, without)
 		}
 	}
+}
+
+// With the product's timeout, clients that send a byte every second stay connected, and no other client waits for them.
+func TestServer_SlowClientsAtDefaultTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := serveInMemory(t, redistest.Options{})
+		startSlowClients(t, func() (net.Conn, error) {
+			conn, err := l.dial()
+			if err == nil {
+				go io.Copy(io.Discard, conn) // a pipe has no buffer for the replies; synctest.Test waits for this
+			}
+			return conn, err
+		}, 20)
+
+		other := l.connect(t)
+		other.want("SET l1 v", "+OK\r\n")
+		for end := time.Now().Add(2 * redis.DefaultClientTimeout); time.Now().Before(end); time.Sleep(time.Second) {
+			began := time.Now()
+			other.want("GET l1", "$1\r\nv\r\n")
+			if took := time.Since(began); took > 0 {
+				t.Fatalf("a GET has waited for %v", took)
+			}
+		}
+	})
+}
+
+// A long pipeline waits for no timeout or resend. In real time, a busy machine may delay each of its replies.
+func TestServer_LongPipelineDoesNotStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := serveOverPipes(t, nodetest.NewCluster(t, nodetest.Three(1, 3)))["linux"].connect(t)
+		const keys = 100
+		commands := needs.Many(10_000)
+		var pipeline strings.Builder
+		for i := range commands {
+			fmt.Fprintf(&pipeline, "INCR %c%d\r\n", "lmap"[i%4], i%keys)
+		}
+
+		began := time.Now()
+		go io.WriteString(v.Conn, pipeline.String()) // if it fails, a reply is missing
+		for i := range commands {
+			if got, want := v.reply(), fmt.Sprintf(":%d\r\n", i/keys+1); got != want {
+				t.Fatalf("reply %d is %q, want %q", i, got, want)
+			}
+		}
+		if took := time.Since(began); took >= 250*time.Millisecond {
+			t.Errorf("the pipeline has taken %v, which is as long as the wait for a resend", took)
+		}
+	})
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"iter"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -44,6 +45,28 @@ func TestClient_DoesNotWaitForStoppedOwner(t *testing.T) {
 		_, err = cl.Put(t.Context(), []byte("k"), []byte("w"))
 		if took := time.Since(start); !errors.Is(err, events.ErrUnknown) || took > 12*time.Second {
 			t.Errorf("Put returned %v after %v, want an unknown outcome within 12s", err, took)
+		}
+	})
+}
+
+// On a server without nodes, a request fails within its timeout, and the error says that the cluster may be down.
+func TestClient_GivesUpWithoutNodes(t *testing.T) {
+	needs.VirtualTime(t, func(t *testing.T) {
+		const timeout = 100 * time.Millisecond
+		conn, err := nats.Connect("", nats.InProcessServer(serverInProcess(t)))
+		must(t, err)
+		defer conn.Close()
+		cl, err := client.Connect(client.Options{Conn: conn, Timeout: timeout})
+		must(t, err)
+		defer cl.Close()
+
+		start := time.Now()
+		_, err = cl.Put(t.Context(), []byte("k"), []byte("v"))
+		if took := time.Since(start); !errors.Is(err, events.ErrUnreachable) || took > timeout {
+			t.Fatalf("Put returned %v after %v, want an unreachable cluster within %v", err, took, timeout)
+		}
+		if !strings.HasSuffix(err.Error(), "is the cluster up?") {
+			t.Errorf("the error %q does not suggest that the cluster is down", err)
 		}
 	})
 }
