@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"net"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -21,12 +22,13 @@ type pipeline = [][]string
 // row is one line of the printed table. It times the pipeline in its field commands over many rounds. In each round,
 // the pipelines in before and after run around that one, and are not timed.
 //
-// A key is rested if it has not been written for a while, which lets dht write it by a shorter path. A baseline row is
+// A key is rested if it has not been written for a while, so that no ballot is prepared for it. A baseline row is
 // the comparison for the row above it. The table then also shows the ratio of their times, and the two rows are
 // selected together, by the name of the upper one.
 type row struct {
 	name                    string
 	before, commands, after pipeline
+	then                    pipeline      // is sent after the replies to commands, and is timed with them
 	setup                   pipeline      // runs once
 	refused                 bool          // dht replies TOOLARGE
 	rested                  pipeline      // creates the keys of one round, at least restTime before it
@@ -35,10 +37,12 @@ type row struct {
 }
 
 const (
-	restTime        = 3500 * time.Millisecond // dht considers a key rested after 3 s without a write
+	restTime        = 3500 * time.Millisecond // a prepared ballot lasts 3 s
 	maxRestedRounds = 300
+	fewKeys         = 16 // enough for every node to coordinate some, and too few for any to rest
 
-	incrScript = "return redis.call('INCR', KEYS[1])"
+	incrScript   = "return redis.call('INCR', KEYS[1])"
+	unlockScript = "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0"
 )
 
 // repeat returns the commands n times, with each # replaced by the number of the repetition.
@@ -77,12 +81,27 @@ func fullHash() pipeline {
 	return pipeline{append(command, "padding", strings.Repeat("x", free))}
 }
 
-// rows use the keys string:0 to string:99, which exist. For VALUE and ROUND, see [expand].
+// rows use the keys string:0 to string:99, which exist. For VALUE, ROUND and FEW, see [expand].
 var rows = []row{
 	{name: "GET", commands: once("GET string:0")},
-	{name: "SET", commands: once("SET string:0 VALUE")},
-	{name: "HSET", commands: once("HSET hash field VALUE")},
-	{name: "script on one key", commands: pipeline{{"EVAL", incrScript, "1", "counter"}}},
+	{name: "SET", commands: once("SET again:FEW VALUE")},
+	{name: "HSET", commands: once("HSET hash:again:FEW field VALUE")},
+	{name: "script on one key", commands: pipeline{{"EVAL", incrScript, "1", "counter:FEW"}}},
+	{
+		name:     "session",
+		commands: multi(repeat(1, "HGETALL cart:FEW", "HSET cart:FEW field VALUE", "EXPIRE cart:FEW 3600")),
+	},
+	{
+		name:     "limiter, expired",
+		rested:   once("SET window:ROUND 5 PX 30"),
+		commands: pipeline{{"EVAL", limiterScript, "1", "window:ROUND"}},
+	},
+	{name: "limiter, pipelined", commands: repeat(1, "INCR calls:FEW", "EXPIRE calls:FEW 60")},
+	{
+		name:     "lock",
+		commands: once("SET lock:FEW me NX PX 30000"),
+		then:     pipeline{{"EVAL", unlockScript, "1", "lock:FEW", "me"}},
+	},
 	{name: "SET of a rested key", rested: once("SET set:ROUND 0"), commands: once("SET set:ROUND VALUE")},
 	{name: "INCR of a rested key", rested: once("SET incr:ROUND 0"), commands: once("INCR incr:ROUND")},
 	{name: "HSET of a rested key", rested: once("HSET hset:ROUND f 0"), commands: once("HSET hset:ROUND f VALUE")},
@@ -139,15 +158,23 @@ var rows = []row{
 	{name: "MULTI of 500 ZADDs", commands: zadds(500), after: once("DEL zset"), baseline: true},
 }
 
-func printTable(selected *regexp.Regexp, servers ...net.Conn) error {
+func printHeader(programs []string) {
+	fmt.Print("| median | Valkey |")
+	for _, program := range programs {
+		fmt.Printf(" %s | / Valkey |", filepath.Base(program))
+	}
+	fmt.Printf("\n|---|--:|%s\n", strings.Repeat("--:|--:|", len(programs)))
+}
+
+// printTable measures the selected rows. The first of servers is Valkey.
+func printTable(selected *regexp.Regexp, servers []net.Conn) error {
 	for _, conn := range servers {
 		if _, err := timed(conn, repeat(100, "SET string:# value")); err != nil {
 			return err
 		}
 	}
 
-	fmt.Println("| median | dht | Valkey | dht / Valkey |\n|---|--:|--:|--:|")
-	var previous [2]float64
+	var previous []float64
 	for i, r := range rows {
 		name := r.name
 		if r.baseline {
@@ -163,7 +190,10 @@ func printTable(selected *regexp.Regexp, servers ...net.Conn) error {
 		}
 		printRow(r.name, ms)
 		if r.baseline {
-			fmt.Printf("| %s / %s | %.1f | %.1f | |\n", name, r.name, previous[0]/ms[0], previous[1]/ms[1])
+			for k := range previous {
+				previous[k] /= ms[k]
+			}
+			printFigures(name+" / "+r.name, "%.1f", previous)
 		}
 		previous = ms
 	}
@@ -174,29 +204,47 @@ func printTable(selected *regexp.Regexp, servers ...net.Conn) error {
 	return nil
 }
 
-func printRow(name string, ms [2]float64) {
-	fmt.Printf("| %s | %.1f ms | %.1f ms | %.1f |\n", name, ms[0], ms[1], ms[0]/ms[1])
+// printRow prints each server's time, and its ratio to Valkey's.
+func printRow(name string, ms []float64) {
+	fmt.Printf("| %s | %.1f ms |", name, ms[0])
+	for _, took := range ms[1:] {
+		fmt.Printf(" %.1f ms | %.2f |", took, took/ms[0])
+	}
+	fmt.Println()
 }
 
-// measure returns each server's median in milliseconds. The servers take turns, so that noise affects both.
-func (r row) measure(servers []net.Conn) (ms [2]float64, err error) {
+// printFigures prints a row without ratios.
+func printFigures(name, format string, figures []float64) {
+	fmt.Printf("| %s | "+format+" |", name, figures[0])
+	for _, figure := range figures[1:] {
+		fmt.Printf(" "+format+" | |", figure)
+	}
+	fmt.Println()
+}
+
+// measure returns each server's median in milliseconds. The servers take turns, so that noise affects all.
+func (r row) measure(servers []net.Conn) (ms []float64, err error) {
 	maxRounds, err := r.prepare(servers)
 	if err != nil {
-		return ms, err
+		return nil, err
 	}
 
-	var times [2][]time.Duration
+	times := make([][]time.Duration, len(servers))
 	start := time.Now()
 	for n := 0; n < maxRounds && time.Since(start) < *rowTime; n++ {
 		for i, conn := range servers {
 			took, err := r.round(conn, n)
 			if err != nil {
-				return ms, err
+				return nil, err
 			}
 			times[i] = append(times[i], took)
 		}
 	}
-	return [2]float64{median(times[0]), median(times[1])}, nil
+
+	for _, rounds := range times {
+		ms = append(ms, median(rounds))
+	}
+	return ms, nil
 }
 
 // prepare creates the row's keys, and returns how many rounds can run. Each round uses up its rested keys, so a row
@@ -236,14 +284,27 @@ func (r row) round(conn net.Conn, n int) (time.Duration, error) {
 		return 0, err
 	}
 
+	if r.then != nil {
+		more, err := timed(conn, expand(r.then, n))
+		if err != nil {
+			return 0, err
+		}
+		took += more
+	}
+
 	_, err = timed(conn, expand(r.after, n))
 	return took, err
 }
 
 // expand replaces ROUND by the number of the round. The keys then differ from round to round, and so does the node that
-// coordinates their writes. It replaces VALUE by a new value, because a server may skip a write that changes nothing.
+// coordinates their writes. FEW is like ROUND, but repeats after fewKeys rounds. VALUE becomes a new value, because a
+// server may skip a write that changes nothing.
 func expand(p pipeline, round int) (expanded pipeline) {
-	words := strings.NewReplacer("ROUND", strconv.Itoa(round), "VALUE", fmt.Sprint(time.Now().UnixNano()))
+	words := strings.NewReplacer(
+		"ROUND", strconv.Itoa(round),
+		"FEW", strconv.Itoa(round%fewKeys),
+		"VALUE", fmt.Sprint(time.Now().UnixNano()),
+	)
 	for _, command := range p {
 		command = slices.Clone(command)
 		for i, word := range command {
