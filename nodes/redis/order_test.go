@@ -107,7 +107,7 @@ func (m model) apply(words []string) string {
 	case "DEL":
 		delete(m, words[1])
 		return map[bool]string{true: ":1\r\n", false: ":0\r\n"}[exists]
-	case "EXISTS":
+	case "EXISTS", "EXPIRE":
 		return map[bool]string{true: ":1\r\n", false: ":0\r\n"}[exists]
 	case "RENAME":
 		if !exists {
@@ -150,6 +150,7 @@ func randomPipelines(t *testing.T, s *servers, seeds uint64) {
 		for seed := range seeds {
 			v := connect(t, s.addr(entry))
 			random := rand.New(rand.NewPCG(seed, 1))
+			renewals := rand.New(rand.NewPCG(seed, 2))
 			m := model{}
 			key := func() string { return fmt.Sprint("l", entry, seed, "-", random.IntN(6)) }
 			value := func() string {
@@ -178,6 +179,11 @@ func randomPipelines(t *testing.T, s *servers, seeds uint64) {
 				}
 				text.WriteString(command(words...))
 				want.WriteString(m.apply(words))
+				if renewals.IntN(4) == 0 {
+					renewal := []string{"EXPIRE", words[1], "86400"}
+					text.WriteString(command(renewal...))
+					want.WriteString(m.apply(renewal))
+				}
 			}
 			var sending sync.WaitGroup
 			sending.Go(func() { v.send(text.String()) })
