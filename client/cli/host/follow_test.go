@@ -182,9 +182,10 @@ func TestGateway_LimitOnMemory(t *testing.T) {
 	putAll(t, clientOf(t, cluster), values)
 
 	g := gateway.New(gateway.Options{
-		Node:   "n",
-		Memory: 64 << 10,
-		Dial:   func() (*nats.Conn, error) { return nats.Connect(cluster.Nodes[0].NATS) },
+		Node:    "n",
+		Memory:  64 << 10,
+		Timeout: needs.Patience,
+		Dial:    func() (*nats.Conn, error) { return nats.Connect(cluster.Nodes[0].NATS) },
 	})
 	defer g.Close()
 	p := plainClientOf(t, cluster.Nodes[0])

@@ -272,8 +272,17 @@ func TestGateway_PacesFirstValues(t *testing.T) {
 
 	begun := time.Now()
 	f := plainClientOf(t, cluster.Nodes[0]).follow("dht.any.follow", "")
+	// The keys have no order: the event of the last put may still reach the stream, ahead of the listing.
+	missing := map[string]bool{}
 	for i := range 10 {
-		f.want(fmt.Sprint("put ", i, " ", value))
+		missing[fmt.Sprint("put ", i, " ", value)] = true
+	}
+	for len(missing) > 0 {
+		got := f.next()
+		if !missing[got] && got != "behind" {
+			t.Fatalf("got %.100q while %d values are missing", got, len(missing))
+		}
+		delete(missing, got)
 	}
 	if took := time.Since(begun); took < 2*time.Second {
 		t.Errorf("10 MB took only %v", took)
