@@ -124,11 +124,15 @@ var rows = []row{
 	},
 	{
 		name:     "MULTI on the same five keys, back to back",
-		before:   multi(repeat(5, "SET same:# VALUE")), // or the other server's turn would be a pause
+		before:   multi(repeat(5, "SET same:# VALUE")), // or the other servers' turns would be a pause
 		commands: multi(repeat(5, "SET same:# VALUE")),
 	},
 	{name: "pipeline of 100 HSETs, one key", commands: repeat(100, "HSET fields # VALUE")},
-	{name: "pipeline of 100 HSETs, 100 keys", commands: repeat(100, "HSET hash:# field VALUE")},
+	{
+		name:     "pipeline of 100 HSETs, 100 keys, back to back",
+		before:   repeat(100, "HSET hash:# field VALUE"),
+		commands: repeat(100, "HSET hash:# field VALUE"),
+	},
 	{
 		name:     "pipeline of 100 HSETs, 100 keys that are released",
 		pause:    30 * time.Millisecond, // dht releases them after its reply

@@ -73,7 +73,8 @@ func RunRecalls(seed uint64, trace io.Writer) Result {
 	}
 	p.keys = pick(s, 1, 3)
 	p.unknown = 3
-	p.offers.hotFor = time.Minute // so that the nodes are no guests
+	p.offers.contendedFor = time.Minute
+	p.offers.allContended = true // so that the nodes are no guests
 	p.offers.legacy = ""
 	p.legacy = 0
 	p.expiring = 0
