@@ -229,6 +229,36 @@ func TestLearner_CopyThatMayHideAWrite(t *testing.T) {
 		h.wantReports(possibleLoss)
 	})
 
+	// Two writes have raced, and the loser has written the winner's tombstone back under a new version.
+	t.Run("the tombstone of a key that was reported as deleted is no loss", func(t *testing.T) {
+		h, a, b, _ := newHarness(t, 3)
+		h.advance(time.Minute, a, b)
+		sendFromEach(deletion(1), a, b)
+		a.send(withKind(feed.Copy, deletion(3)))
+		h.advance(time.Minute, a, b)
+		h.wantReports(changeOf(deletion(1)))
+	})
+
+	t.Run("unless a put comes between them", func(t *testing.T) {
+		h, a, b, _ := newHarness(t, 3)
+		h.advance(time.Minute, a, b)
+		sendFromEach(deletion(1), a, b)
+		a.send(withKind(feed.Copy, deletion(3)))
+		h.advance(4*time.Second, a, b)
+		sendFromEach(put(2), a, b)
+		h.advance(time.Second, a, b)
+		h.wantReports(changeOf(deletion(1)), changeOf(put(2)), possibleLoss)
+	})
+
+	t.Run("a value of such a key is a loss", func(t *testing.T) {
+		h, a, b, _ := newHarness(t, 3)
+		h.advance(time.Minute, a, b)
+		sendFromEach(deletion(1), a, b)
+		a.send(withKind(feed.Copy, put(2)))
+		h.advance(4*time.Second, a, b)
+		h.wantReports(changeOf(deletion(1)), possibleLoss)
+	})
+
 	t.Run("one that knows that it lacks the version gets the change", func(t *testing.T) {
 		h, a, b, _ := newHarnessWithLacks(t, 3, func(*feed.Change) bool { return true })
 		receiveCopy(h, a, b)

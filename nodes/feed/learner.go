@@ -241,12 +241,33 @@ func (l *learner) overdue(now time.Duration) bool {
 			switch age := now - c.since; {
 			case c.isNew && age > giveUpAfter:
 				return true
-			case !c.isNew && c.suspect && age > suspectWithin:
+			case !c.isNew && c.suspect && age > suspectWithin && !k.repeatsRemoval(c):
 				return true
 			}
 		}
 	}
 	return false
+}
+
+// repeatsRemoval reports whether c is a tombstone of a key that was last reported as gone. It then changes nothing for
+// the subscriber, although its version is new: a tombstone gets a new one whenever it is written back.
+func (k *keyState) repeatsRemoval(c *candidate) bool {
+	return k.decided.gone && c.Type == events.EventDelete
+}
+
+// clearRepeatedRemovals ends the suspicion of such tombstones. It waits until the vote for a put that one of them has
+// replaced can no longer arrive.
+func (l *learner) clearRepeatedRemovals(now time.Duration) {
+	for key, k := range l.pending {
+		for _, c := range k.candidates {
+			if k.repeatsRemoval(c) && now-c.since > giveUpAfter {
+				c.suspect = false
+			}
+		}
+		if !slices.ContainsFunc(k.candidates, (*candidate).isPending) {
+			delete(l.pending, key)
+		}
+	}
 }
 
 // due returns the keys that should be read now, because they have a new candidate whose first vote arrived no later
