@@ -47,6 +47,7 @@ func (g *Flags) LoadOwnConfig(ctx context.Context) (*configs.Config, error) {
 		return c, err
 	}
 
+	g.ConfirmListedServer(c)
 	if err := g.CheckServer(ctx, c); err != nil {
 		return nil, WithAdvice(err, g.ServerAdvice())
 	}
@@ -69,33 +70,50 @@ func (g *Flags) serverSource() string {
 	return "--server"
 }
 
-// CheckServer returns an error unless the named server belongs to the cluster of c. It does if a node of that cluster
-// responds there, or if c lists its address and no other cluster responds. The example stands for any cluster.
+// ConfirmListedServer makes the cluster file count as given if it lists the named server. No later connection then
+// falls back to the example.
+func (g *Flags) ConfirmListedServer(c *configs.Config) {
+	if !g.IsExample() && g.namesListedServer(c) {
+		g.foundFile = ""
+	}
+}
+
+// CheckServer returns an error if the named server does not seem to belong to the cluster of c: another cluster
+// responds there, or no node does and c cannot account for that. The example stands for any cluster.
+//
+// It does not report other failures, such as a refused login. They say nothing about the server's cluster, and the
+// caller's own connection meets them again.
 func (g *Flags) CheckServer(ctx context.Context, c *configs.Config) error {
 	if g.IsExample() {
 		return nil
 	}
-	// For an address that it lists, the file counts as given. No later connection then falls back to the example.
-	isListed := g.namesListedServer(c)
-	if isListed {
-		g.foundFile = ""
+
+	mayBeStopped, err := g.requestMap(ctx, c)
+	isOtherCluster := errors.Is(err, events.ErrWrongCluster)
+	isStoppedMember := mayBeStopped && g.namesListedServer(c)
+	isUnknown := errors.Is(err, events.ErrUnreachable) && !isStoppedMember
+	if isOtherCluster || isUnknown {
+		return fmt.Errorf("the server of %s does not seem to belong to the cluster %s of %s: %w", g.serverSource(),
+			c.Name, c.File, WithoutAdvice(err))
 	}
+	return nil
+}
+
+// requestMap asks the named server for the map of the cluster of c. mayBeStopped reports whether a stopped node could
+// be the cause of err, which is not so if a server has responded and the handshake has failed.
+func (g *Flags) requestMap(ctx context.Context, c *configs.Config) (mayBeStopped bool, err error) {
 	o, err := g.ClientOptions(c)
 	if err != nil {
-		return nil // the caller's own connection reports that
+		return false, err
 	}
-
 	conn, err := g.connect(ctx, c, o)
-	mayBeStopped := isListed && (errors.Is(err, nats.ErrNoServers) || !failedHandshake(err))
-	if err == nil {
-		defer conn.Close()
-		_, err = conn.Map(ctx)
+	if err != nil {
+		return errors.Is(err, nats.ErrNoServers) || !failedHandshake(err), err
 	}
-	if !errors.Is(err, events.ErrWrongCluster) && (mayBeStopped || !errors.Is(err, events.ErrUnreachable)) {
-		return nil
-	}
-	return fmt.Errorf("the server of %s does not seem to belong to the cluster %s of %s: %w", g.serverSource(), c.Name,
-		c.File, WithoutAdvice(err))
+	defer conn.Close()
+
+	_, err = conn.Map(ctx)
+	return true, err
 }
 
 // namesListedServer reports whether c lists every address that the user has named.
