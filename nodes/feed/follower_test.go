@@ -237,6 +237,14 @@ func TestLearner_CopyThatMayHideAWrite(t *testing.T) {
 		a.send(withKind(feed.Copy, deletion(3)))
 		h.advance(time.Minute, a, b)
 		h.wantReports(changeOf(deletion(1)))
+
+		// Nor is it one when the learner forgets the key.
+		other := withKind(feed.Held, put(4))
+		for i := range 70_000 {
+			other.Key = fmt.Append(nil, i)
+			a.send(other)
+		}
+		h.wantNoReports()
 	})
 
 	t.Run("unless a put comes between them", func(t *testing.T) {
