@@ -37,7 +37,8 @@ func TestClient_Apply(t *testing.T) {
 			cl := c.client()
 			c.awaitReady(cl)
 			for i := range movingKeys {
-				c.put(cl, fmt.Sprint("key ", i), "x")
+				// At the default level, the new map can overtake the third copy, which then never has to move.
+				c.put(cl, fmt.Sprint("key ", i), "x", client.Level(events.LevelAll))
 			}
 			if err := cl.Apply(t.Context(), test.after); err != nil {
 				t.Fatal(err)
