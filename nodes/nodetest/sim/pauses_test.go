@@ -35,6 +35,50 @@ func TestScenario_GuestsRaceBesidePausedCoordinator(t *testing.T) {
 	}
 }
 
+// The guest n3 stops yielding to n2 when new writes begin to go there. They would otherwise overtake it.
+func TestScenario_GuestStopsYielding(t *testing.T) {
+	s := newGuestCounter(t)
+	s.isolate("n1")
+
+	first := s.increment("n3", s.key, 1)
+	s.run(s.now + 120*time.Millisecond)
+	second := s.increment("n2", s.key, 1)
+	s.run(s.now + 200*time.Millisecond)
+
+	if *first != nil || *second != nil || s.stored("n2") != "102" {
+		t.Errorf("got %v, %v and the value %s, want 102", *first, *second, s.stored("n2"))
+	}
+}
+
+// A failed probe resets the health of n1, which so remains the preferred coordinator. It must not get the writes.
+func TestScenario_CoordinatorFailsItsProbe(t *testing.T) {
+	s := newGuestCounter(t)
+	s.meddleWithAnswers(link{"n1", "n3"}, func(_ events.Op, _, lose func()) { lose() })
+
+	err := s.increment("n3", s.key, 2)
+	s.run(s.now + time.Second)
+
+	if *err != nil || s.stored("n2") != "102" {
+		t.Errorf("got %v and the value %s, want 102", *err, s.stored("n2"))
+	}
+}
+
+// n3 refuses an accept before n1 turns out to be cut off. No further answer arrives, and yet a new round must begin.
+func TestScenario_RefusalPrecedesSilence(t *testing.T) {
+	s := newGuestCounter(t)
+	add := events.Request{To: "n2", Update: events.UpdateAdd, Value: []byte("1")}
+	s.ask("n2", events.OpUpdate, add) // leaves a prepared ballot, so that the next write begins with its accept
+	s.ask("n3", events.OpPrepare, events.Request{Version: s.machine("n3").process.clock.Next()})
+	s.isolate("n1")
+
+	s.ask("n2", events.OpUpdate, add)
+	s.run(s.now + 400*time.Millisecond)
+
+	if got := s.stored("n3"); got != "102" {
+		t.Errorf("n3 has %s after 400 ms, want 102", got)
+	}
+}
+
 // meddlingPeer lets a test delay or lose the answers of another node.
 type meddlingPeer struct {
 	peer
