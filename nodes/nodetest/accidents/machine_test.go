@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"dht/client/cli/host"
 	"dht/events"
 	"dht/events/util/times"
 	"dht/nodes/nodetest/needs"
@@ -39,6 +40,8 @@ type machine struct {
 	hasRecord bool
 	// dataIsGone reports that the data directory was deleted or replaced since all nodes last served.
 	dataIsGone bool
+	// setAsideAtStart is the number of directories that had been set aside when the node last started.
+	setAsideAtStart int
 }
 
 // backup is a copy of the configuration directory and the data directory of a stopped node.
@@ -98,6 +101,11 @@ func (m *machine) isReachable() bool { return m.isRunning() && !m.isPaused }
 
 func (m *machine) lacksData() bool { return m.dataIsGone || m.diskAway }
 
+// hasJustSetDataAside reports whether the running node has set its data directory aside since its start.
+func (m *machine) hasJustSetDataAside() bool {
+	return m.isRunning() && len(host.SetAsideDirs(m.dataDir())) > m.setAsideAtStart
+}
+
 // dataFlag returns the flag that names the disk, if the owner passes it. The owner always does if the machine has no
 // record of the disk.
 func (m *machine) dataFlag(namesData bool) []string {
@@ -108,6 +116,7 @@ func (m *machine) dataFlag(namesData bool) []string {
 }
 
 func (m *machine) startNode(flags []string) {
+	m.setAsideAtStart = len(host.SetAsideDirs(m.dataDir()))
 	m.runs = append(m.runs, m.dht(append([]string{"node", m.name}, flags...)...))
 }
 

@@ -154,10 +154,11 @@ func (o *oracle) excuseLostKeys(m *machine, members []*machine, left contents) {
 }
 
 // excuseRefills applies [allCopiesDestroyed]. A machine without a record of its last run counts like one with records,
-// because it serves whatever it has.
+// because it serves whatever it has. So does one that has just set its directory aside, because it takes the records
+// from there that no owner has.
 func (o *oracle) excuseRefills(members []*machine) {
 	isSource := func(m *machine) bool {
-		return m.index != leaf && (len(m.read(m.dataDir()).values) > 0 || !m.hasRecord)
+		return m.index != leaf && (len(m.read(m.dataDir()).values) > 0 || !m.hasRecord || m.hasJustSetDataAside())
 	}
 	if o.copies() > 1 && slices.ContainsFunc(members, isSource) {
 		o.permitAbsenceOfLostKeys(members, allCopiesDestroyed)
