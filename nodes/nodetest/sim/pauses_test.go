@@ -101,7 +101,7 @@ func (s *scenario) meddleWithAnswers(l link, meddle func(op events.Op, deliver, 
 // The coordinator stores a guest's offer, and builds a write on it with n2. The guest finds that write after or before
 // the answer to its offer. It must neither repeat its own, nor wait for ever.
 func TestScenario_OvertakenGuestWhoseOfferWasStored(t *testing.T) {
-	for _, delay := range []time.Duration{270 * time.Millisecond, time.Second} {
+	for _, delay := range []time.Duration{120 * time.Millisecond, 270 * time.Millisecond, time.Second} {
 		s := newGuestCounter(t)
 		s.meddleWithAnswers(link{"n1", "n3"}, func(_ events.Op, deliver, _ func()) { s.after(delay, deliver) })
 		s.meddleWithAnswers(link{"n2", "n3"}, func(_ events.Op, deliver, _ func()) {
