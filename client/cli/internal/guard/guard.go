@@ -175,7 +175,7 @@ func enforce(clock uptime.Clock, orders <-chan Order) {
 
 	if current.Graceful {
 		tree.NoteParentDeath()
-		stopGracefully(clock, &tree, nil, func() {})
+		stopGracefully(clock, &tree, Policy{TerminateAllAfter: TerminateAllAfter}, func() {})
 		return
 	}
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/guard"
 	"dht/client/cli/internal/proc"
 	"dht/client/cli/internal/term"
 )
@@ -48,4 +49,16 @@ func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
 			t.Errorf("got outcome %d and %d reminders, want an exit and 3:\n%s", why, reminders, &stderr)
 		}
 	})
+}
+
+// A server whose script passes SIGTERM on must not get a second one within the time that a restart allows it. But
+// a server whose script does not must get one before docker stop kills it.
+func TestSupervisor_StopPolicy(t *testing.T) {
+	var s supervisor
+	if p := s.stopPolicy(changed); p.TerminateAllAfter < guard.KillAfter || p.PostponeKill != nil {
+		t.Errorf("a restart has %+v, want no SIGTERM before %v, and a limit", p, guard.KillAfter)
+	}
+	if p := s.stopPolicy(terminated); p.TerminateAllAfter >= 10*time.Second {
+		t.Errorf("after SIGTERM, descendants wait %v, want less than 10s", p.TerminateAllAfter)
+	}
 }
