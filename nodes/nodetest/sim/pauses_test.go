@@ -65,17 +65,29 @@ func TestScenario_CoordinatorFailsItsProbe(t *testing.T) {
 
 // n3 refuses an accept before n1 turns out to be cut off. No further answer arrives, and yet a new round must begin.
 func TestScenario_RefusalPrecedesSilence(t *testing.T) {
-	s := newGuestCounter(t)
-	add := events.Request{To: "n2", Update: events.UpdateAdd, Value: []byte("1")}
-	s.ask("n2", events.OpUpdate, add) // leaves a prepared ballot, so that the next write begins with its accept
-	s.ask("n3", events.OpPrepare, events.Request{Version: s.machine("n3").process.clock.Next()})
-	s.isolate("n1")
+	for name, test := range map[string]struct{ earlierPauses, bytesInFlight int }{
+		"n1 was healthy":         {},
+		"n1 has often paused":    {earlierPauses: 3},
+		"n1 gets a long message": {bytesInFlight: 100_000},
+	} {
+		s := newGuestCounter(t)
+		s.firstNode().Link().AddInFlight(test.bytesInFlight)
+		for range test.earlierPauses {
+			s.machine("n1").suspend(time.Second)
+			s.firstNode().Probe(func(error) {})
+			s.run(s.now + 3*time.Second)
+		}
 
-	s.ask("n2", events.OpUpdate, add)
-	s.run(s.now + 400*time.Millisecond)
+		add := events.Request{To: "n2", Update: events.UpdateAdd, Value: []byte("1")}
+		s.ask("n2", events.OpUpdate, add) // leaves a prepared ballot, so that the next write begins with its accept
+		s.ask("n3", events.OpPrepare, events.Request{Version: s.machine("n3").process.clock.Next()})
+		s.isolate("n1")
 
-	if got := s.stored("n3"); got != "102" {
-		t.Errorf("n3 has %s after 400 ms, want 102", got)
+		s.ask("n2", events.OpUpdate, add)
+		s.run(s.now + 400*time.Millisecond)
+		if got := s.stored("n3"); got != "102" {
+			t.Errorf("%s: n3 has %s after 400 ms, want 102", name, got)
+		}
 	}
 }
 
