@@ -72,11 +72,7 @@ func TestScenario_RefusalPrecedesSilence(t *testing.T) {
 	} {
 		s := newGuestCounter(t)
 		s.firstNode().Link().AddInFlight(test.bytesInFlight)
-		for range test.earlierPauses {
-			s.machine("n1").suspend(time.Second)
-			s.firstNode().Probe(func(error) {})
-			s.run(s.now + 3*time.Second)
-		}
+		s.pauseFirstNode(test.earlierPauses)
 
 		add := events.Request{To: "n2", Update: events.UpdateAdd, Value: []byte("1")}
 		s.ask("n2", events.OpUpdate, add) // leaves a prepared ballot, so that the next write begins with its accept
@@ -88,6 +84,32 @@ func TestScenario_RefusalPrecedesSilence(t *testing.T) {
 		if got := s.stored("n3"); got != "102" {
 			t.Errorf("%s: n3 has %s after 400 ms, want 102", name, got)
 		}
+	}
+}
+
+// An owner that has paused is sent only accepts. Its answers to those must shorten its hedge delay again.
+func TestScenario_HedgeDelayRecovers(t *testing.T) {
+	s := newGuestCounter(t)
+	healthy := s.firstNode().HedgeDelay()
+	s.pauseFirstNode(3)
+	if got := s.firstNode().HedgeDelay(); got <= healthy {
+		t.Fatalf("the pauses have left the hedge delay at %v", got)
+	}
+
+	for range 50 {
+		s.ask("n2", events.OpUpdate, events.Request{To: "n2", Update: events.UpdateAdd, Value: []byte("1")})
+	}
+	if got := s.firstNode().HedgeDelay(); got != healthy {
+		t.Errorf("the hedge delay is %v, want %v", got, healthy)
+	}
+}
+
+// pauseFirstNode pauses n1 several times, and lets n2 notice each pause.
+func (s *scenario) pauseFirstNode(times int) {
+	for range times {
+		s.machine("n1").suspend(time.Second)
+		s.firstNode().Probe(func(error) {})
+		s.run(s.now + 3*time.Second)
 	}
 }
 
