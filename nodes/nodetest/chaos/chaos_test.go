@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -75,15 +76,22 @@ func (l *load) run(d endpoints, awaitRecovery func(), inject func() []fault) {
 
 // checkHistory checks that the history is linearizable.
 func (l *load) checkHistory() {
+	var details strings.Builder
+	result := sim.Judge(l.history, &details)
+	if result == porcupine.Ok {
+		return
+	}
+
 	path := filepath.Join(l.t.ArtifactDir(), "why")
-	details, err := os.Create(path)
-	if err != nil {
-		l.t.Fatal(err)
+	if err := os.WriteFile(path, []byte(details.String()), 0o600); err != nil {
+		l.t.Error(err)
 	}
-	defer details.Close()
-	if result := sim.Judge(l.history, details); result != porcupine.Ok {
-		l.t.Errorf("the history is %s, see %s (-artifacts keeps it)", result, path)
-	}
+
+	// CI keeps only the log, so that gets the operations around the first one that does not fit.
+	const excerpt = 1500
+	fitting, rest, _ := strings.Cut(details.String(), sim.MisfitsHeading)
+	l.t.Errorf("the history is %s, see %s (-artifacts keeps it):\n…%s%s%.*s…", result, path,
+		fitting[max(0, len(fitting)-excerpt):], sim.MisfitsHeading, excerpt, rest)
 }
 
 // report logs the faults, and how long after a fault the operations with unknown outcomes were sent.

@@ -205,6 +205,9 @@ func Judge(history []Operation, out io.Writer) porcupine.CheckResult {
 	return result
 }
 
+// MisfitsHeading is where the explanation of [Judge] turns from the operations that fit to those that do not.
+const MisfitsHeading = "\nOperations that do not fit it:"
+
 // explain prints the longest partial linearization, and the operations that do not fit it.
 func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, out io.Writer) {
 	var longest []porcupine.Operation
@@ -223,7 +226,7 @@ func explain(part []porcupine.Operation, info *porcupine.LinearizationInfo, out 
 		fmt.Fprintln(out, o.Input)
 	}
 
-	fmt.Fprintln(out, "\nOperations that do not fit it:")
+	fmt.Fprintln(out, MisfitsHeading)
 	for _, o := range part {
 		if !placed[o.Input] {
 			fmt.Fprintln(out, o.Input)
