@@ -44,9 +44,10 @@ func TestRestore_TwoSteps(t *testing.T) {
 		request, err := json.Marshal(web.RestoreRequest{Mistake: &list.Mistakes[i]})
 		must(t, err)
 		var preview web.RestorePreview
-		p.request("POST", "/v1/restore/preview", request).json(t, &preview)
+		reply := p.request("POST", "/v1/restore/preview", request)
+		reply.json(t, &preview)
 		if len(preview.Steps) != 2 {
-			t.Fatalf("the undo of %q: got %+v, want two steps", author, preview)
+			t.Fatalf("the undo of %q: got %s, want two steps", author, reply.body)
 		}
 		p.request("POST", "/v1/restore/apply?id="+preview.ID, nil)
 	}
