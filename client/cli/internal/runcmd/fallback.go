@@ -17,11 +17,12 @@ const (
 // machine, and nothing would be left to apply the correction.
 //
 // A start with new variables is a trial. After maxTrials failed trials, the program gets the variables that last
-// worked, until the keys change again. Any other failure is final.
+// worked, until the keys change again or an outage earns them one more trial. Any other failure is final.
 type fallback struct {
 	worked   []string // the program has first started with these, or has run with them for trialPeriod
 	wanted   []string // what the keys say
 	failures int      // of the trials of wanted
+	extended bool     // wanted has had its extra trial
 
 	running []string // of the latest start; nil before the first
 	onTrial bool     // the latest start was a trial, which is not over
@@ -38,6 +39,7 @@ func (f *fallback) want(variables []string) bool {
 	}
 	f.wanted = variables
 	f.failures = 0
+	f.extended = false
 	return true
 }
 
@@ -69,6 +71,17 @@ func (f *fallback) fail() bool {
 	}
 	f.failures++
 	return !f.isActive() || len(f.withheld()) > 0
+}
+
+// extend allows one more trial of the variables that were given up, and reports whether it did. It does so only once
+// for each change, so that a node that keeps restarting does not keep interrupting the program.
+func (f *fallback) extend() bool {
+	if !f.isActive() || f.extended {
+		return false
+	}
+	f.extended = true
+	f.failures--
+	return true
 }
 
 // withheld returns the names of the variables in which the keys differ from what last worked.

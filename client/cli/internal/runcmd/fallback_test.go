@@ -8,6 +8,7 @@ import (
 
 // Each story is a list of events. A letter is the value that the next start must get, and =X a change of the keys.
 // fail and end are failures after which the program is started again, or not. +59s is how long it has run.
+// extend and keep are outages after which the new value gets another trial, or not.
 func TestFallback(t *testing.T) {
 	for name, story := range map[string]string{
 		"the first start is no trial":     "a end",
@@ -20,6 +21,9 @@ func TestFallback(t *testing.T) {
 		"each change gets two trials":     "a =b b fail =c c fail c fail a",
 		"the same value is no change":     "a =b b fail b fail =b a",
 		"a return to the old value fails": "a =b b =a a fail a end",
+		"an outage earns one more trial":  "a =b b fail b fail a extend b fail a keep",
+		"and does so for each change":     "a =b b fail b fail a extend b =c c fail c fail a extend c",
+		"but not after an undo":           "a =b b fail b fail a =a keep",
 	} {
 		f := newFallback([]string{"A=a"})
 		for i, event := range strings.Fields(story) {
@@ -32,6 +36,8 @@ func TestFallback(t *testing.T) {
 				f.ran(d)
 			case event == "fail", event == "end":
 				ok = f.fail() == (event == "fail")
+			case event == "extend", event == "keep":
+				ok = f.extend() == (event == "extend")
 			default:
 				ok = f.start()[0] == "A="+event
 			}

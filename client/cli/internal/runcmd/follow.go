@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"dht/client"
@@ -35,6 +36,7 @@ type prefixWatch struct {
 	ctx      context.Context // is done, with the cause, once any watch has ended
 	cancel   context.CancelCauseFunc
 	watchers sync.WaitGroup
+	caughtUp atomic.Pointer[time.Time] // when a watch last became current, at its start or after an outage
 }
 
 // watch connects and starts the watches. They begin with activity. The caller must close the result.
@@ -58,9 +60,13 @@ func (r *runner) watch(ctx context.Context, a *app.App) (*prefixWatch, error) {
 		}
 
 		w.watchers.Go(func() {
-			for _, err := range changes {
+			for change, err := range changes {
 				if err != nil {
 					w.cancel(err)
+				}
+				if change.Type == events.EventCurrent {
+					now := time.Now()
+					w.caughtUp.Store(&now)
 				}
 				chans.Signal(w.activity)
 			}
@@ -92,7 +98,8 @@ func awaitQuiet(ctx context.Context, activity <-chan struct{}, deadline time.Tim
 type follower struct {
 	*runner
 	app     *app.App
-	updates chan environment // holds the latest one that the supervisor has not seen
+	updates chan environment            // holds the latest one that the supervisor has not seen
+	latest  atomic.Pointer[prefixWatch] // is set before the first update, and may be closed
 
 	warned error // why the program keeps its variables, as last reported; nil after a successful read
 }
@@ -101,6 +108,7 @@ type follower struct {
 func (f *follower) run(ctx context.Context, w *prefixWatch) {
 	for err := error(nil); ; w, err = f.watch(ctx, f.app) {
 		if err == nil {
+			f.latest.Store(w)
 			err = f.follow(w)
 			w.close()
 		}

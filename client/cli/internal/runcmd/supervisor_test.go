@@ -1,6 +1,7 @@
 package runcmd
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,18 +13,24 @@ import (
 	"dht/client/cli/internal/term"
 )
 
+// fallenBack returns the state of a program that runs with old, because it has failed with wanted.
+func fallenBack(old, wanted []string) *fallback {
+	f := newFallback(old)
+	f.start()
+	f.want(wanted)
+	for range maxTrials {
+		f.start()
+		f.fail()
+	}
+	f.start()
+	return f
+}
+
 // The warning is repeated every hour, until the keys have the old values again. That needs no restart.
 func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := []string{"PASSWORD=old", "PORT=1"}
-		f := newFallback(old)
-		f.start()
-		f.want([]string{"PASSWORD=new", "PORT=1"})
-		for range maxTrials {
-			f.start()
-			f.fail()
-		}
-		f.start()
+		f := fallenBack(old, []string{"PASSWORD=new", "PORT=1"})
 
 		var stderr strings.Builder
 		exit := make(chan int)
@@ -33,6 +40,7 @@ func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
 			argv:     []string{"blog"},
 			signals:  &signals{},
 			updates:  updates,
+			outages:  func(context.Context, time.Time) bool { return false },
 			fallback: f,
 			job:      &proc.Job{Exited: exit},
 		}
