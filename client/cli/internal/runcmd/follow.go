@@ -12,6 +12,7 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/term"
 	"dht/client/internal/transient"
+	"dht/configs"
 	"dht/events"
 	"dht/events/util/chans"
 	"dht/events/util/sleep"
@@ -36,7 +37,9 @@ type prefixWatch struct {
 	ctx      context.Context // is done, with the cause, once any watch has ended
 	cancel   context.CancelCauseFunc
 	watchers sync.WaitGroup
-	caughtUp atomic.Pointer[time.Time] // when a watch last became current, at its start or after an outage
+
+	// currentSince is when a watch last caught up, or nil if one has fallen behind or ended since.
+	currentSince atomic.Pointer[time.Time]
 }
 
 // watch connects and starts the watches. They begin with activity. The caller must close the result.
@@ -64,16 +67,25 @@ func (r *runner) watch(ctx context.Context, a *app.App) (*prefixWatch, error) {
 				if err != nil {
 					w.cancel(err)
 				}
-				if change.Type == events.EventCurrent {
-					now := time.Now()
-					w.caughtUp.Store(&now)
-				}
+				w.noteMarker(change.Type)
 				chans.Signal(w.activity)
 			}
+			w.currentSince.Store(nil)
 			w.cancel(events.ErrUnreachable)
 		})
 	}
 	return w, nil
+}
+
+// noteMarker records the start or the end of an outage. It ignores other events.
+func (w *prefixWatch) noteMarker(event events.EventType) {
+	switch event {
+	case events.EventBehind:
+		w.currentSince.Store(nil)
+	case events.EventCurrent:
+		now := time.Now()
+		w.currentSince.Store(&now)
+	}
 }
 
 func (w *prefixWatch) close() {
@@ -98,6 +110,7 @@ func awaitQuiet(ctx context.Context, activity <-chan struct{}, deadline time.Tim
 type follower struct {
 	*runner
 	app     *app.App
+	config  *configs.Config             // nil if the cluster file is unusable
 	updates chan environment            // holds the latest one that the supervisor has not seen
 	latest  atomic.Pointer[prefixWatch] // is set before the first update, and may be closed
 

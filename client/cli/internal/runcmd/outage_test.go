@@ -47,19 +47,55 @@ func TestSupervisor_TriesAgainAfterAnOutage(t *testing.T) {
 	}
 }
 
-func TestStartedAfter(t *testing.T) {
+// Each case is the state 15 s after an edit. All is well at the next check.
+func TestOutage(t *testing.T) {
 	edit := time.Now()
-	heard := edit.Add(15 * time.Second)
+	before := edit.Add(-time.Second)
+	after := edit.Add(time.Second)
+
+	status := func(down, restarted string) (nodes []client.NodeStatus) {
+		for name, share := range map[string]float64{"linux": 1, "mac": 1, "phone": 0} {
+			n := client.NodeStatus{Name: name, Up: name != down, Expected: share, Heard: edit.Add(15 * time.Second)}
+			n.Info.UptimeMS = 16_000
+			if name == restarted {
+				n.Info.UptimeMS = 14_000
+			}
+			nodes = append(nodes, n)
+		}
+		return nodes
+	}
+
 	for name, test := range map[string]struct {
-		node client.NodeStatus
-		want bool
+		current                *time.Time
+		local, down, restarted string
+		continues, found       bool
 	}{
-		"restarted":     {client.NodeStatus{Up: true, Heard: heard, Info: events.Info{UptimeMS: 14_000}}, true},
-		"ran all along": {client.NodeStatus{Up: true, Heard: heard, Info: events.Info{UptimeMS: 16_000}}, false},
-		"switched off":  {client.NodeStatus{Heard: heard}, false},
+		"all is well":            {current: &before, local: "mac"},
+		"the watch is behind":    {local: "mac", continues: true, found: true},
+		"the watch caught up":    {current: &after, local: "mac", found: true},
+		"our node is down":       {current: &before, local: "mac", down: "mac", continues: true, found: true},
+		"our leaf restarted":     {current: &before, local: "phone", restarted: "phone", found: true},
+		"others have trouble":    {current: &before, local: "mac", down: "linux", restarted: "phone"},
+		"a client and an owner":  {current: &before, restarted: "linux", found: true},
+		"a client and the phone": {current: &before, down: "phone"},
 	} {
-		if got := startedAfter(test.node, edit); got != test.want {
-			t.Errorf("%s: got %t, want %t", name, got, test.want)
+		o := outage{since: edit, local: []string{test.local}}
+		if got := o.continues(test.current, status(test.down, test.restarted)); got != test.continues {
+			t.Errorf("%s: continues is %t, want %t", name, got, test.continues)
+		}
+		if got := o.continues(&before, status("", "")); got || o.found != test.found {
+			t.Errorf("%s: in the end, continues is %t and found %t, want false and %t", name, got, o.found, test.found)
+		}
+	}
+}
+
+func TestPrefixWatch_NotesOutages(t *testing.T) {
+	var w prefixWatch
+	for _, marker := range []events.EventType{events.EventCurrent, events.EventBehind, events.EventCurrent} {
+		w.noteMarker(marker)
+		w.noteMarker(events.EventPut)
+		if isCurrent := w.currentSince.Load() != nil; isCurrent != (marker == events.EventCurrent) {
+			t.Errorf("after %s and a put, current is %t", marker, isCurrent)
 		}
 	}
 }
