@@ -18,11 +18,13 @@ func TestSupervisor_TriesAgainAfterAnOutage(t *testing.T) {
 	for name, test := range map[string]struct {
 		outageEnd   time.Duration // after the edit
 		interrupted bool
+		extended    bool
 		want        outcome
 	}{
 		"an outage during the trials":   {outageEnd: time.Second, want: changed},
 		"an outage before the edit":     {outageEnd: -time.Second, want: exited},
 		"the program was asked to exit": {outageEnd: time.Second, interrupted: true, want: exited},
+		"the last try has failed too":   {outageEnd: time.Second, extended: true, want: exited},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			ended := time.Now().Add(test.outageEnd)
@@ -39,6 +41,7 @@ func TestSupervisor_TriesAgainAfterAnOutage(t *testing.T) {
 			}
 			s.adopt(environment{variables: []string{"A=new"}})
 			s.fallback = fallenBack([]string{"A=old"}, []string{"A=new"})
+			s.fallback.extended = test.extended
 
 			if got, _ := s.wait(); got != test.want {
 				t.Errorf("%s: got outcome %d, want %d", name, got, test.want)
