@@ -149,6 +149,9 @@ func TestMerge_DeleteAfterRestartStays(t *testing.T) {
 		m.Advance(time.Hour)
 		m.Put("junk", strings.Repeat("v", 20_000))
 		m.Put("junk", "v")
+
+		// The merger may have checked the sealed segment before it had garbage. Its periodic check then finds that.
+		time.Sleep(time.Minute) // virtual time
 		synctest.Wait()
 		if n := m.merges.Load(); n != 2 {
 			t.Fatalf("got %d merges, want 2", n)
