@@ -2,34 +2,61 @@ package runcmd
 
 import (
 	"context"
+	"errors"
 	"slices"
-	"sync"
 	"time"
 
 	"dht/client"
+	"dht/events"
 	"dht/events/util/sleep"
 )
 
 // A program that uses the cluster may fail its trials only because its node is restarting or cut off. If the old
 // variables then work, they seem to be the cure, and a correct edit would stay without effect.
 
-// outageCheckInterval is the pause before each check for the end of an outage. It gives a watch time to catch up.
+// outageCheckInterval is the pause between the checks for the end of an outage. It gives a watch time to catch up.
 const outageCheckInterval = 10 * time.Second
 
 // outageWait reports whether there was an outage between a given time and now. If so, it first waits for its end.
 type outageWait func(ctx context.Context, since time.Time) bool
 
-// start waits in the background, and sends the result on found. The caller must call stop.
-func (wait outageWait) start(since time.Time) (found <-chan bool, stop func()) {
+// outageCheck is an [outageWait] that runs in the background. The zero value is one that was never started.
+type outageCheck struct {
+	found  <-chan bool // receives the result, and is then closed
+	cancel context.CancelFunc
+}
+
+// start begins a check, whose result includes that of an earlier one. The caller must stop both.
+func (wait outageWait) start(since time.Time, earlier outageCheck) outageCheck {
 	ctx, cancel := context.WithCancel(context.Background())
-	result := make(chan bool, 1)
+	found := make(chan bool, 1)
 
-	var waiting sync.WaitGroup
-	waiting.Go(func() { result <- wait(ctx, since) })
+	go func() {
+		defer close(found)
+		found <- wait(ctx, since) || earlier.result(ctx)
+	}()
+	return outageCheck{found: found, cancel: cancel}
+}
 
-	return result, func() {
-		cancel()
-		waiting.Wait()
+// result waits for the check, and reports whether it has found an outage.
+func (c outageCheck) result(ctx context.Context) bool {
+	if c.found == nil {
+		return false
+	}
+
+	select {
+	case found := <-c.found:
+		return found
+	case <-ctx.Done():
+		return false
+	}
+}
+
+// stop cancels the check, and waits for it.
+func (c outageCheck) stop() {
+	if c.found != nil {
+		c.cancel()
+		<-c.found
 	}
 }
 
@@ -42,14 +69,14 @@ func (f *follower) awaitOutageEnd(ctx context.Context, since time.Time) bool {
 		}
 	}
 
-	for sleep.For(ctx, outageCheckInterval) == nil {
+	return o.awaitEnd(ctx, func() (*time.Time, []client.NodeStatus) {
 		w := f.latest.Load()
-		nodes, _ := w.client.Status(ctx) // if no node answers, the watch is behind too
-		if !o.continues(w.currentSince.Load(), nodes) {
-			return o.found
+		nodes, err := w.client.Status(ctx)
+		if errors.Is(err, events.ErrUnreachable) {
+			return nil, nil // the watch is behind, but may not have noticed yet
 		}
-	}
-	return false
+		return w.currentSince.Load(), nodes
+	})
 }
 
 // outage collects the evidence that the cluster was unavailable to a program.
@@ -58,6 +85,20 @@ type outage struct {
 	local []string  // the nodes of this machine
 
 	found bool
+}
+
+// awaitEnd waits until no outage is in progress, and reports whether there was one. observe returns the arguments of
+// [outage.continues].
+func (o *outage) awaitEnd(ctx context.Context, observe func() (*time.Time, []client.NodeStatus)) bool {
+	// Look at once, because a node that has only stalled shows no trace of that afterwards.
+	o.continues(observe())
+
+	for sleep.For(ctx, outageCheckInterval) == nil {
+		if !o.continues(observe()) {
+			return o.found
+		}
+	}
+	return false
 }
 
 // continues records the state of the watch and of the nodes, and reports whether an outage is in progress. currentSince

@@ -50,6 +50,36 @@ func TestSupervisor_TriesAgainAfterAnOutage(t *testing.T) {
 	}
 }
 
+// A node stalls during the first trial, and answers again by the end of the second.
+func TestSupervisor_RemembersAnOutageAtTheFirstFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stallEnd := time.Now().Add(retryDelay / 2)
+		exit := make(chan int, 1)
+		defer time.AfterFunc(time.Minute, func() { exit <- 0 }).Stop()
+
+		s := &supervisor{
+			app:      &app.App{Err: term.New(io.Discard)},
+			argv:     []string{"blog"},
+			signals:  &signals{},
+			outages:  func(context.Context, time.Time) bool { return time.Now().Before(stallEnd) },
+			fallback: newFallback([]string{"A=old"}),
+			job:      &proc.Job{Exited: exit},
+		}
+		s.fallback.start()
+		s.adopt(environment{variables: []string{"A=new"}})
+		for range maxTrials {
+			s.fallback.start()
+			s.fallback.fail()
+			s.prepareRetry("blog has failed")
+		}
+		s.fallback.start()
+
+		if got, _ := s.wait(); got != changed {
+			t.Errorf("got outcome %d, want another trial", got)
+		}
+	})
+}
+
 // Each case is the state 15 s after an edit. All is well at the next check.
 func TestOutage(t *testing.T) {
 	edit := time.Now()
@@ -89,6 +119,25 @@ func TestOutage(t *testing.T) {
 		if got := o.continues(&before, status("", "")); got || o.found != test.found {
 			t.Errorf("%s: in the end, continues is %t and found %t, want false and %t", name, got, o.found, test.found)
 		}
+	}
+}
+
+// A stall resets no uptime, and at several copies the watch stays current.
+func TestOutage_Stall(t *testing.T) {
+	for _, stall := range []time.Duration{0, outageCheckInterval / 2, 3 * outageCheckInterval} {
+		synctest.Test(t, func(t *testing.T) {
+			edit := time.Now()
+			o := outage{since: edit, local: []string{"mac"}}
+
+			found := o.awaitEnd(t.Context(), func() (*time.Time, []client.NodeStatus) {
+				mac := client.NodeStatus{Name: "mac", Up: time.Since(edit) >= stall, Heard: time.Now()}
+				mac.Info.UptimeMS = 3_600_000
+				return &edit, []client.NodeStatus{mac}
+			})
+			if waited := time.Since(edit); found != (stall > 0) || waited < stall {
+				t.Errorf("for a stall of %v, found is %t after %v", stall, found, waited)
+			}
+		})
 	}
 }
 
