@@ -80,6 +80,23 @@ func TestSupervisor_RemembersAnOutageAtTheFirstFailure(t *testing.T) {
 	})
 }
 
+// An outage that does not end must not hold up a restart or an exit.
+func TestOutageCheck_Stop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		returned := false
+		endless := outageWait(func(ctx context.Context, _ time.Time) bool {
+			<-ctx.Done()
+			returned = true
+			return false
+		})
+
+		endless.start(time.Now(), outageCheck{}).stop()
+		if !returned {
+			t.Error("the check is still running")
+		}
+	})
+}
+
 // Each case is the state 15 s after an edit. All is well at the next check.
 func TestOutage(t *testing.T) {
 	edit := time.Now()
