@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,10 @@ type Recall struct {
 	ended    atomic.Bool
 	stop     func() bool // the first timer
 	recalled func()
+
+	mu         sync.Mutex // guards what follows
+	isFencing  bool
+	afterFence func() // see [Recall.AfterFence]
 }
 
 const (
@@ -110,6 +115,24 @@ func (r *Recall) End() bool {
 	return r.ended.CompareAndSwap(false, true)
 }
 
+// AfterFence calls f when the fences in progress have ended, or at once if there are none. It may be called only once,
+// and f must not block.
+//
+// A fence may itself overtake the writes, so that the node reports an unknown outcome. The caller delays [Recall.End]
+// for such an answer, because the fence is about to prove that the writes have had no effect.
+func (r *Recall) AfterFence(f func()) {
+	r.mu.Lock()
+	isFencing := r.isFencing
+	if isFencing {
+		r.afterFence = f
+	}
+	r.mu.Unlock()
+
+	if !isFencing {
+		f()
+	}
+}
+
 // check fences the keys once the node is unresponsive. A node that is merely slow answers the probes, and keeps the
 // writes.
 func (r *Recall) check() {
@@ -120,6 +143,9 @@ func (r *Recall) check() {
 		r.node.Probe(func(error) {})
 		c.Proposer.After(r.node.HedgeDelay()/4, r.check)
 	case slices.Equal(r.localVersions(), r.versions): // otherwise a fence would only disturb other writers
+		r.mu.Lock()
+		r.isFencing = true
+		r.mu.Unlock()
 		intentKeys{coord: c}.forEach(len(r.keys), r.fence, r.finish)
 	}
 }
@@ -142,6 +168,14 @@ func (r *Recall) finish(err error) {
 	if isProved && r.ended.CompareAndSwap(false, true) {
 		r.recalled()
 	}
+
+	r.mu.Lock()
+	r.isFencing = false
+	afterFence := r.afterFence
+	r.mu.Unlock()
+	if afterFence != nil {
+		afterFence()
+	}
 }
 
 // forward sends a group of writes to another node.
@@ -160,8 +194,15 @@ func (b *Batch) forward(g *group) {
 	// A recalled message counts as one that was never sent, which the batch gives to the next coordinator.
 	recall.Watch(func() { g.onReply(nil, &peers.NoAnswer{Cause: peers.ErrUnresponsive}) })
 	g.node.Forward(g.op, g.reqs, last, func(answers []events.Answer, err error) {
-		if recall.End() {
-			g.onReply(answers, err)
+		reply := func() {
+			if recall.End() {
+				g.onReply(answers, err)
+			}
+		}
+		if slices.ContainsFunc(answers, func(a events.Answer) bool { return a.Code == events.ErrUnknown }) {
+			recall.AfterFence(reply)
+		} else {
+			reply()
 		}
 	})
 }

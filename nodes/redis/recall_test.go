@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/util/chans"
 	"dht/nodes/nodetest"
 	"dht/nodes/paxos"
 	"dht/nodes/peers"
@@ -32,6 +33,8 @@ type freezingCluster struct {
 	skipped string     // the messages to this node are held too
 	held    []func()
 	touched []string // the keys of the messages that android has sent meanwhile
+
+	onAccepted func(answer func()) // if set, it delivers the answers to the accepts of android
 }
 
 func newFreezingCluster(t *testing.T) *freezingCluster {
@@ -68,7 +71,7 @@ func (p freezingPeer) Send(op events.Op, reqs []events.Request, done func([]even
 	if err != nil {
 		p.t.Error(err)
 	}
-	deliver := func() { p.proposers[p.to].Do(op, reqs, func(answers []events.Answer) { done(answers, nil) }) }
+	deliver := func() { p.proposers[p.to].Do(op, reqs, func(answers []events.Answer) { p.answer(op, answers, done) }) }
 
 	p.mu.Lock()
 	isHeld := p.to == p.skipped || p.frozen && (p.from == "linux" || p.silent && p.to == "linux")
@@ -88,6 +91,18 @@ func (p freezingPeer) Send(op events.Op, reqs []events.Request, done func([]even
 	if !isHeld {
 		deliver()
 	}
+}
+
+func (p freezingPeer) answer(op events.Op, answers []events.Answer, done func([]events.Answer, error)) {
+	p.mu.Lock()
+	onAccepted := p.onAccepted
+	p.mu.Unlock()
+
+	if onAccepted != nil && p.from == "android" && op == events.OpAccept {
+		onAccepted(func() { done(answers, nil) })
+		return
+	}
+	done(answers, nil)
 }
 
 // connect returns a client of android, which delegates transactions on the given keys.
@@ -161,6 +176,37 @@ func TestDelegate_Recall(t *testing.T) {
 			c.thaw()
 			_ = c.servers["linux"].Close() // waits for the transaction
 			v.want(tt.read, tt.want)
+		})
+	}
+}
+
+// The coordinator returns while the key is being fenced, and reports that its write was overtaken. The fence takes
+// longer, but proves that the write has had no effect.
+func TestRecall_FenceOvertakesTheWrite(t *testing.T) {
+	t.Parallel()
+	const latency = 200 * time.Millisecond
+	for command, read := range map[string]string{"INCR l": "GET l", "HINCRBY l f 1": "HGET l f"} {
+		t.Run(command, func(t *testing.T) {
+			t.Parallel()
+			c := newFreezingCluster(t)
+			v := c.connect("l")
+			fenced := make(chan struct{}, 1)
+			c.mu.Lock()
+			c.onAccepted = func(answer func()) {
+				chans.Signal(fenced)
+				time.AfterFunc(latency, answer)
+			}
+			c.mu.Unlock()
+
+			c.freezeDuring(v, "l", command)
+			c.silence()
+			<-fenced
+			c.thaw()
+
+			if got := v.reply(); got != ":1\r\n" {
+				t.Fatalf("got %q, want 1", got)
+			}
+			v.want(read, "$1\r\n1\r\n")
 		})
 	}
 }
