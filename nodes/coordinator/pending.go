@@ -31,7 +31,8 @@ import (
 //
 // A node that is slow to answer is at first passed over: the request fails early with [peers.ErrUnresponsive], and
 // another owner takes its place. If too few owners remain, the request sets awaitsSlow and turns to the slow ones
-// again, this time with the full timeout. At every-match no owner can take another's place; see [pending.skipSlow].
+// again, this time with the full timeout; see [slowRound] and [pending.retryAtSlowOwner]. At every-match no owner can
+// take another's place; see [pending.skipSlow].
 type pending struct {
 	coord     *Coordinator
 	op        events.Op
@@ -46,6 +47,7 @@ type pending struct {
 	need       int      // answers that must agree, for a quorum get
 	redirects  []string // the coordinators to try after the first has failed; nil until then
 	mapRetries int      // after refusals for a stale map
+	awaitsSlow bool     // wait for slow nodes, because no others are left
 
 	// The answers of a round arrive concurrently, and mu guards these fields against them. Between rounds only one
 	// goroutine continues the request, and uses them without mu.
@@ -53,7 +55,6 @@ type pending struct {
 	answers        []nodeAnswer      // of the first round
 	missing        int               // answers outstanding in the current round
 	firstRoundOver bool              // further answers to it are ignored
-	awaitsSlow     bool              // wait for slow nodes, because no others are left
 	operation      *quorum.Operation // set if the first round does not decide
 }
 
@@ -245,14 +246,18 @@ func (p *pending) send(name string, op events.Op, r *events.Request, handle func
 
 // handleAnswer continues the request after an answer of the first round.
 func (p *pending) handleAnswer(s nodeAnswer) {
-	sendTo, endsRound := p.recordAnswer(s)
-	for _, name := range sendTo {
-		p.send(name, p.op, &p.request, p.handleAnswer)
+	switch replacement, endsRound := p.recordAnswer(s); {
+	case replacement != "":
+		p.send(replacement, p.op, &p.request, p.handleAnswer)
+	case endsRound && !p.awaitsSlow && p.lacksQuorum():
+		p.askSlowOwners()
+	case endsRound:
+		p.useAnswers()
 	}
-	if !endsRound {
-		return
-	}
+}
 
+// useAnswers replies if the owners' answers decide the outcome, and otherwise begins the further rounds.
+func (p *pending) useAnswers() {
 	if a := p.agreed(); a != nil { // the common case
 		p.reply(*a, nil)
 		return
@@ -260,15 +265,15 @@ func (p *pending) handleAnswer(s nodeAnswer) {
 	p.beginOperation()
 }
 
-// recordAnswer adds s to the first round. It returns the owners that must get the request now, and whether s has ended
-// the round.
-func (p *pending) recordAnswer(s nodeAnswer) (sendTo []string, endsRound bool) {
+// recordAnswer adds s to the first round. It returns the owner that must get the request now, if any, and whether s has
+// ended the round.
+func (p *pending) recordAnswer(s nodeAnswer) (replacement string, endsRound bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
 	wasSkipped := slices.ContainsFunc(p.answers, func(other nodeAnswer) bool { return other.node == s.node })
 	if p.firstRoundOver || wasSkipped {
-		return nil, false
+		return "", false
 	}
 	p.answers = append(p.answers, s)
 	p.missing--
@@ -278,15 +283,11 @@ func (p *pending) recordAnswer(s nodeAnswer) (sendTo []string, endsRound bool) {
 	nextOwner := len(p.answers) + p.missing
 	if s.err != nil && p.isQuorumGet() && nextOwner < len(p.owners) {
 		p.missing++
-		return p.owners[nextOwner : nextOwner+1], false
+		return p.owners[nextOwner], false
 	}
 
-	if p.missing == 0 && !p.awaitsSlow && p.lacksQuorum() {
-		sendTo = p.reopenForSlowNodes()
-	}
-	hasQuorum := p.awaitsSlow && p.isQuorumGet() && p.agreed() != nil // the other slow nodes may never answer
-	p.firstRoundOver = p.missing == 0 || hasQuorum
-	return sendTo, p.firstRoundOver
+	p.firstRoundOver = p.missing == 0
+	return "", p.firstRoundOver
 }
 
 // lacksQuorum reports whether a quorum get has fewer answers than it needs.
@@ -298,22 +299,6 @@ func (p *pending) lacksQuorum() bool {
 		}
 	}
 	return given < p.need
-}
-
-// reopenForSlowNodes makes the first round wait for the nodes that it has passed over as slow. It returns their names,
-// and the caller must send them the request again. The caller holds mu.
-func (p *pending) reopenForSlowNodes() (slowNodes []string) {
-	for _, s := range p.answers {
-		if errors.Is(s.err, peers.ErrUnresponsive) {
-			slowNodes = append(slowNodes, s.node)
-		}
-	}
-
-	p.awaitsSlow = true
-	p.request.Key = bytes.Clone(p.request.Key) // the get may reply while a send still uses its key
-	p.missing = len(slowNodes)
-	p.answers = slices.DeleteFunc(p.answers, func(s nodeAnswer) bool { return slices.Contains(slowNodes, s.node) })
-	return slowNodes
 }
 
 // skipSlow stops waiting for a slow owner at copies = "every-match" if another owner has returned the value. It records

@@ -119,7 +119,7 @@ func (r *Recall) End() bool {
 // and f must not block.
 //
 // A fence may itself overtake the writes, so that the node reports an unknown outcome. The caller delays [Recall.End]
-// for such an answer, because the fence is about to prove that the writes have had no effect.
+// for such an answer, because the fence may prove that the writes have had no effect.
 func (r *Recall) AfterFence(f func()) {
 	r.mu.Lock()
 	isFencing := r.isFencing
