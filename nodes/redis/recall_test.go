@@ -55,6 +55,7 @@ func newFreezingCluster(t *testing.T) *freezingCluster {
 		c.servers[name] = serveAt(t, "127.0.0.1:0", c.Nodes[name], o)
 		addrs = map[string]string{"linux": c.servers["linux"].Addr().String()}
 	}
+	keepUp(t, c.Cluster, "mac")
 	t.Cleanup(c.thaw)
 
 	c.connect("l0").want("HSET l0 f 1", ":1\r\n") // opens the connection to linux
