@@ -6,13 +6,15 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"dht/events/link"
 	"dht/nodes/peers"
 )
 
 // slowRound repeats a quorum get at the owners that its first round has passed over as slow, with the full timeout.
 //
-// It ends as soon as a quorum has answered, whether or not the answers agree, because the other owners may be dead. It
-// has its own state, so that their late answers cannot count in a later round.
+// It ends as soon as a quorum agrees. If a quorum differs, one more answer may save the rounds of a coordinator. But
+// the other owners may be dead, so it waits only briefly for them. It has its own state, so that their late answers
+// cannot count in a later round.
 type slowRound struct {
 	get *pending
 
@@ -53,7 +55,7 @@ func (p *pending) askSlowOwners() {
 	r.finishStep()
 }
 
-// replaceAnswer makes s the get's answer i, and reports whether that has ended the round.
+// replaceAnswer makes s the get's answer i, and reports whether that completes the round.
 func (r *slowRound) replaceAnswer(i int, s nodeAnswer) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -63,8 +65,23 @@ func (r *slowRound) replaceAnswer(i int, s nodeAnswer) bool {
 
 	r.get.answers[i] = s
 	r.missing--
-	r.isOver = r.missing == 0 || !r.get.lacksQuorum()
+	r.isOver = r.missing == 0 || r.get.agreed() != nil
+	if !r.isOver && !r.get.lacksQuorum() {
+		r.get.coord.Proposer.After(link.MinHedgeDelay, r.stopWaiting)
+	}
 	return r.isOver
+}
+
+// stopWaiting ends the round without the missing answers.
+func (r *slowRound) stopWaiting() {
+	r.mu.Lock()
+	wasOver := r.isOver
+	r.isOver = true
+	r.mu.Unlock()
+
+	if !wasOver {
+		r.finishStep()
+	}
 }
 
 // finishStep continues the get after the last step; see stepsLeft.

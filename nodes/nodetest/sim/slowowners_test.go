@@ -54,3 +54,17 @@ func TestScenario_GetBesideDeadAndPausedOwners(t *testing.T) {
 		})
 	}
 }
+
+func TestScenario_GetBesideTwoDeadOwners(t *testing.T) {
+	s := newForwarder(t, 3, 3)
+	s.machine("n1").suspend(time.Minute)
+	s.machine("n3").suspend(time.Minute)
+
+	var got error
+	gateway := s.machine("n2").process.gateway
+	gateway.shared.Do(events.OpGet, events.Request{Key: s.key}, 0, func(_ events.Answer, err error) { got = err })
+	s.run(s.now + 5*time.Second)
+	if events.CodeOf(got) != events.ErrOwnerOffline {
+		t.Errorf("after 5 s: got %v, want %v", got, events.ErrOwnerOffline)
+	}
+}
