@@ -7,14 +7,42 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"dht/broker"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
+
+// A busy machine may take so long to verify a password that its server pings the client first.
+func TestDialNATS_SlowLogin(t *testing.T) {
+	t.Parallel()
+	var logins atomic.Int32
+	dialed := make(chan struct{})
+	authenticate := func(broker.Credentials) (broker.Permissions, error) {
+		if logins.Add(1) == 1 {
+			<-dialed
+		}
+		return broker.Permissions{}, nil
+	}
+	b, err := broker.Open(t.Context(), broker.Options{Name: "pi", Listen: "127.0.0.1:0", Authenticate: authenticate})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	defer close(dialed)
+
+	options := []nats.Option{nats.UserInfo("shop", "secret"), nats.Timeout(needs.Patience)}
+	conn, err := DialNATS(t.Context(), []string{b.URL()}, options, needs.Patience)
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
+}
 
 // A server announces the old address of a machine that has moved. That must not hide why it has rejected the client.
 func TestDialNATS_WrongPasswordAndStaleAddress(t *testing.T) {
