@@ -220,3 +220,10 @@ func TestSubjects_Own(t *testing.T) {
 		}
 	}
 }
+
+func TestRequest_ExpiredRoundTrip(t *testing.T) {
+	message := events.AppendRequests(nil, events.Request{Key: []byte("a"), Expired: version})
+	if got, err := events.DecodeRequestsOf(events.OpAccept, message); err != nil || got[0].Expired != version {
+		t.Errorf("%s: got %+v, %v", message, got, err)
+	}
+}

@@ -15,6 +15,7 @@ type attempt struct {
 	answers     []events.Answer
 	clientWrite events.Version // for WATCH, the client write that record stands for; zero if it is one itself
 	cause       events.Cause   // tells the change feed why the record is stored
+	expired     events.Version // see [events.Request.Expired]
 	author      events.Author  // of the last request that has changed the record
 	// needsBallot is set if the record must get the new ballot even if it is unchanged. A [Fence] requires that. So
 	// does a delete that has found the key absent: an owner outside the quorum may hold a write that has timed out, and
@@ -98,6 +99,9 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 		result.record = events.Record{Version: result.record.Version, Deleted: true}
 	}
 	result.replacesIntent = changes && base.IsIntent()
+	if base.HasEnded(e.now) {
+		result.expired = base.Writing()
+	}
 	if changes {
 		result.stamp(b)
 	}
@@ -124,6 +128,7 @@ func (a *attempt) fillAccept(r *events.Request, last *Request) {
 	r.Deleted = a.record.Deleted
 	r.ID = last.Request.ID
 	r.Cause = a.cause
+	r.Expired = a.expired
 	r.Author = a.author
 }
 

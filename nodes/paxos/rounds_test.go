@@ -327,6 +327,28 @@ func expiring(n *network, ttl time.Duration) events.Request {
 	return events.Request{Value: []byte("a"), Expires: n.Now().Add(ttl).UnixMilli()}
 }
 
+// The owners learn from the accept whether the value that it replaces had expired.
+func TestProposer_NamesTheExpiredValue(t *testing.T) {
+	for _, first := range []string{"linux", "mac"} { // only linux is left with a prepared ballot
+		for ttl, expires := range map[time.Duration]bool{20 * time.Millisecond: true, time.Minute: false} {
+			scenario(t, first+" "+ttl.String(), three, func(t *testing.T, n *network) {
+				old := n.write(first, events.OpPut, expiring(n, ttl))
+				n.wait(30 * time.Millisecond)
+				n.write("linux", events.OpPut, value("b"))
+
+				var want events.Version
+				if expires {
+					want = old.Version
+				}
+				accepts := n.messages(events.OpAccept)
+				if got := accepts[len(accepts)-1].Expired; got != want || old.Version.IsZero() {
+					t.Errorf("after a write of %v, the accept names %v, want %v", old.Version, got, want)
+				}
+			})
+		}
+	}
+}
+
 // An expiry is reported only once a quorum has a tombstone, so that no slower clock can revive the value.
 func TestProposer_ExpiryIsFinal(t *testing.T) {
 	wantTombstone := func(t *testing.T, n *network, a events.Answer) {
