@@ -372,6 +372,33 @@ func TestRun_Expiry(t *testing.T) {
 	})
 }
 
+// A transaction does not find a value expired by its own clock, while the owners would still return it.
+func TestRun_OwnersJudgeExpiry(t *testing.T) {
+	inCluster(t, "the local clock is ahead", 1, func(_ *testing.T, f *fixture) {
+		f.plain("setex a 5")
+		ahead := f.node.ExpiryNow().Add(1100 * time.Millisecond)
+		f.node.Calendar.Follow(ahead, ahead)
+		s := f.script("get a, add a 1")
+		f.run(s)
+		f.wantReplies(s, "5 6")
+	})
+
+	for _, script := range []string{"add a 1", "add a 1, get b"} {
+		atOneAndThreeCopies(t, "it expires before the commit of "+script, func(_ *testing.T, f *fixture) {
+			f.plain("setex a 5")
+			s := f.script(script)
+			s.then = func(*View) error {
+				if s.attempts == 1 {
+					f.Advance(1100 * time.Millisecond)
+				}
+				return nil
+			}
+			f.run(s)
+			f.wantValues("1 -")
+		})
+	}
+}
+
 // A transaction that finds no memory waits for it, and commits nothing of the attempt that was cut short.
 func TestRun_WaitsForMemory(t *testing.T) {
 	inCluster(t, "add", 1, func(t *testing.T, f *fixture) {
@@ -559,4 +586,18 @@ func TestWait_KeysAreReleased(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 	})
+}
+
+func TestEntry_BeforeExpiry(t *testing.T) {
+	now := time.UnixMilli(1000)
+	for _, tt := range []struct {
+		expires int64
+		written bool
+		want    int64
+	}{{0, false, 1000}, {2000, false, 1000}, {900, false, 899}, {900, true, 1000}} {
+		e := entry{record: events.Record{Version: events.LastAt(now), Expires: tt.expires}, written: tt.written}
+		if got := e.beforeExpiry(now).UnixMilli(); got != tt.want {
+			t.Errorf("%+v: got %d", tt, got)
+		}
+	}
 }
