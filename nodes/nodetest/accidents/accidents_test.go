@@ -36,6 +36,9 @@ var knownSeeds = []struct {
 //     That also holds for a dump that succeeds.
 //   - A surviving copy is never replaced by a value that was computed from its absence.
 //   - Once all machines are on, following the advice of dht ends with every node serving every key.
+//   - While dht status says that all keys are available, every key can be read, a dump succeeds, and a new key is
+//     stored. If it says that any one node may fail, that also holds with one killed.
+//   - When dht drain says that a node can be stopped, no key depends on it, even if all others crash at that moment.
 //
 // DHT_FIRST and DHT_SEEDS set the first and the last seed. DHT_SEED runs one seed alone.
 func TestAccidents(t *testing.T) {
@@ -95,8 +98,7 @@ func run(t *testing.T, seed uint64) {
 		h.step = i + 1
 		t.Logf("%2d  %4.1f s  %v", h.step, time.Since(began).Seconds(), e)
 		h.happen(e)
-		_ = h.readAll() // nodes may refuse until all are on
-		_ = h.dumpAll()
+		h.observe()
 		if h.mapIsLost {
 			break
 		}
@@ -109,13 +111,15 @@ func run(t *testing.T, seed uint64) {
 		t.Errorf("only %d of the last reads had to have the current value, want %d", got, want)
 	}
 	needs.Eventually(t, h.dumpAll)
+	h.awaitGoodVerdict()
 	t.Logf("%d reads had to have the current value; excused: %v", h.oracle.strictReads, h.oracle.excused)
+	t.Logf("%d verdicts held, and %d with a node killed", h.verdictsKept, h.marginsKept)
 }
 
 // printLogs prints the end of what each node has logged in all its runs.
 func (h *household) printLogs() {
 	const maxLog = 6 << 10
-	for _, m := range h.members() {
+	for _, m := range slices.Concat(h.members(), h.drained) {
 		var log strings.Builder
 		for _, p := range m.runs {
 			fmt.Fprintf(&log, "$ dht %.40s\n%s", strings.Join(p.cmd.Args[1:], " "), p.output())

@@ -39,6 +39,10 @@ const (
 	backUp       kind = "back up"
 	restoreData  kind = "restore the data directory"
 	restoreHome  kind = "restore the configuration directory"
+	changeByte   kind = "change a byte of the journal"
+	removeFile   kind = "remove a file of the journal"
+	drain        kind = "drain"
+	testMargin   kind = "crash if any one node may fail"
 	followAdvice kind = "follow the advice"
 	recoverAll   kind = "turn everything on, and follow the advice"
 )
@@ -55,6 +59,10 @@ type event struct {
 	checksStatus bool // start: the owner follows the advice at once, before any key is read
 	noMountPoint bool // removeDisk: the mount point disappears too
 	editsFile    bool // setCopies: in the cluster file of the first machine, and not in a copy of it
+
+	percent       int   // changeByte, removeFile: how far into the journal
+	fault         fault // drain: what happens once the change is decided
+	receiverIsOff bool  // drain: one of the two other machines is off from the start
 }
 
 func (e event) String() string {
@@ -74,6 +82,9 @@ func (e event) String() string {
 		{e.checksStatus, "and follow the advice at once"},
 		{e.noMountPoint, "and its mount point"},
 		{e.editsFile, "in the cluster file"},
+		{e.kind == changeByte, fmt.Sprintf("at %d %%", e.percent)},
+		{e.receiverIsOff, "with another machine off"},
+		{e.fault != noFault, "while " + string(e.fault)},
 	} {
 		if detail.applies {
 			text += ", " + detail.text
@@ -108,7 +119,8 @@ type choice struct {
 	add    func()
 }
 
-// draw returns the events of a seed. A cluster grows, suffers accidents, and recovers.
+// draw returns the events of a seed. A cluster grows, suffers accidents, and recovers. The last digit of the seed
+// selects the kind of accidents.
 //
 // A change to this function or to the weights changes the events of every seed; see [knownSeeds].
 func draw(seed uint64) []event {
@@ -118,6 +130,23 @@ func draw(seed uint64) []event {
 		p.choose(p.growth())
 	}
 
+	switch seed % 10 {
+	case 2, 7:
+		p.drains()
+	case 3, 4:
+		p.damages()
+	default:
+		p.losses()
+	}
+
+	if p.copies == 3 { // with fewer, no verdict says that any node may fail
+		p.add(event{kind: testMargin, machine: p.random.IntN(leaf)})
+	}
+	return p.events
+}
+
+// losses lets machines lose their disks and directories, or get older ones back.
+func (p *plan) losses() {
 	steps := 16
 	if p.hasPowerCuts {
 		for p.copies == 1 {
@@ -130,7 +159,6 @@ func draw(seed uint64) []event {
 		p.choose(p.accidents())
 	}
 	p.recoverAll()
-	return p.events
 }
 
 func (p *plan) add(e event) { p.events = append(p.events, e) }

@@ -25,10 +25,16 @@ import (
 // household lets events happen to a cluster, and acts as its owner.
 type household struct {
 	t        *testing.T
-	machines [machines]*machine // nil until it joins
+	machines [machines]*machine // nil until it joins, and after its drain
+	drained  []*machine
+	laptop   string // the home directory from which the owner runs dht status and dht drain
 	admin    client.Options
 	oracle   *oracle
 	step     int // the number of the current event, from 1
+
+	newKeys      int // how many were written to test verdicts
+	verdictsKept int // how often all keys were available as promised
+	marginsKept  int // how often they stayed so without a node
 
 	lastRefusal string // of dht confirm-loss, so that it is logged once
 
@@ -81,6 +87,12 @@ func (h *household) happen(e event) {
 		m.hasRecord = m.backups[e.backup].hasRecord
 	case backUp:
 		h.whileStopped(m, m.backUp)
+	case changeByte, removeFile:
+		h.damageJournal(m, e)
+	case drain:
+		h.drain(e)
+	case testMargin:
+		h.testMargin(m)
 	case followAdvice:
 		h.followAdvice(m)
 	case recoverAll:
@@ -94,6 +106,8 @@ func (h *household) create(e event) {
 	h.machines[first] = m
 	m.dht("init", "home", m.name+"=127.0.0.1").succeed()
 	m.backUp()
+	h.laptop = h.t.TempDir()
+	check(h.t, replaceDir(filepath.Join(h.laptop, "home"), m.configDir()))
 
 	files, err := certs.Open(filepath.Join(m.configDir(), "tls"), "")
 	check(h.t, err)
@@ -185,19 +199,22 @@ func (h *household) start(m *machine, namesData bool) { h.startWith(m, m.dataFla
 
 func (h *household) startWith(m *machine, flags []string) {
 	h.oracle.noteStart(m, h.members(), h.rememberedOf(m))
-	m.startNode(flags)
+	info := h.launch(m, flags)
+	if !m.lacksData() && info.UnreadySubcode == events.SubcodeDataMissing {
+		h.t.Fatalf("%s reports that its data is missing, although %s is intact", m.name, m.dataDir())
+	}
+}
 
-	var info events.Info
+// launch is like startWith, but the oracle does not learn of the start. It returns the node's first info.
+func (h *household) launch(m *machine, flags []string) (info events.Info) {
+	m.startNode(flags)
 	needs.Until(h.t, m.name+" answers or exits", func() bool {
 		var err error
 		info, err = h.info(m)
 		return err == nil || !m.isRunning()
 	})
 	m.hasRecord = m.hasRecord || m.isRunning()
-
-	if !m.lacksData() && info.UnreadySubcode == events.SubcodeDataMissing {
-		h.t.Fatalf("%s reports that its data is missing, although %s is intact", m.name, m.dataDir())
-	}
+	return info
 }
 
 // rememberedOf returns the newest version that a reachable node remembers of m.
@@ -236,7 +253,7 @@ func (h *household) replaceData(m *machine, from string) {
 func (h *household) returnDisk(m *machine) {
 	mount := func() {
 		// The disk covers what the node has stored without it.
-		if len(m.read(m.dataDir()).values) > 0 {
+		if m.read(m.dataDir()).hasRecords {
 			m.dataIsGone = true
 		}
 		m.returnDisk()
@@ -298,6 +315,7 @@ func (h *household) recoverAll() {
 		h.readAll()
 	}
 
+	h.repairDamage()
 	h.awaitServing()
 	for _, m := range h.members() {
 		m.dataIsGone = false

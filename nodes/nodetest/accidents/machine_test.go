@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 	"testing"
@@ -40,6 +41,8 @@ type machine struct {
 	hasRecord bool
 	// dataIsGone reports that the data directory was deleted or replaced since all nodes last served.
 	dataIsGone bool
+	// isDamaged reports that the journal was damaged, and the owner has not followed the advice yet.
+	isDamaged bool
 	// setAsideAtStart is the number of directories that had been set aside when the node last started.
 	setAsideAtStart int
 }
@@ -194,10 +197,11 @@ func exists(path string) bool {
 
 // contents is what a data directory holds.
 type contents struct {
-	isStore bool             // a node has used the directory
-	values  map[string]int64 // a deleted key has the value absent
-	newest  events.Version
-	mapID   events.MapID
+	isStore    bool             // a node has used the directory
+	hasRecords bool             // of any key, also of those that the oracle does not track
+	values     map[string]int64 // a deleted key has the value absent
+	newest     events.Version
+	mapID      events.MapID
 }
 
 // read returns the contents of a data directory. It reads a copy, because a node may be using the directory.
@@ -231,16 +235,24 @@ func (c *contents) readRecords(dir string, owner store.Owner) error {
 	}
 	defer journal.Close()
 
-	for _, key := range keyNames {
-		r, err := journal.Get([]byte(key))
-		if err != nil {
-			return err
-		}
-		if !r.Known() {
+	const maxRecords = 10_000 // far more than a household writes
+	records, _, err := journal.Scan(nil, maxRecords)
+	if err != nil {
+		return err
+	}
+
+	for _, r := range records {
+		c.hasRecords = true
+		c.newest = times.Later(c.newest, r.Version)
+		key := string(r.Key)
+		if !slices.Contains(keyNames, key) {
 			continue
 		}
 
-		c.newest = times.Later(c.newest, r.Version)
+		r, err := journal.Get(r.Key) // a scan omits the values
+		if err != nil {
+			return err
+		}
 		if !r.Live(time.Now()) {
 			c.values[key] = absent
 		} else if c.values[key], err = strconv.ParseInt(string(r.Value), 10, 64); err != nil {

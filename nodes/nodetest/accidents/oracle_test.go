@@ -31,6 +31,8 @@ const (
 	confirmed excuse = "the loss was confirmed"
 	// setBack: no owner has the current value any more, and one has a directory from an earlier moment.
 	setBack excuse = "every copy was set back"
+	// repaired: the owner has run dht fsck --repair, and the owners that lack the current value are a majority.
+	repaired excuse = "damaged records were moved aside"
 )
 
 // These are the exceptions, in which dht cannot know that data is lost.
@@ -144,7 +146,7 @@ func (o *oracle) excuseLostKeys(m *machine, members []*machine, left contents) {
 
 		_, hasOlder := left.values[name]
 		switch {
-		case o.copies() > 1 && len(left.values) == 0: // see excuseRefills
+		case o.copies() > 1 && !left.hasRecords: // see excuseRefills
 		case o.copies() > 1, left.isStore && !hasOlder: // a directory may be from before the key moved to it
 			k.mayBeAbsent = setBack
 		case left.isStore:
@@ -158,7 +160,7 @@ func (o *oracle) excuseLostKeys(m *machine, members []*machine, left contents) {
 // from there that no owner has.
 func (o *oracle) excuseRefills(members []*machine) {
 	isSource := func(m *machine) bool {
-		return m.index != leaf && (len(m.read(m.dataDir()).values) > 0 || !m.hasRecord || m.hasJustSetDataAside())
+		return m.index != leaf && (m.read(m.dataDir()).hasRecords || !m.hasRecord || m.hasJustSetDataAside())
 	}
 	if o.copies() > 1 && slices.ContainsFunc(members, isSource) {
 		o.permitAbsenceOfLostKeys(members, allCopiesDestroyed)
@@ -220,6 +222,17 @@ func (o *oracle) permitAbsence(m *machine, why excuse) {
 	for name, k := range o.keys {
 		if o.copies() == 1 && o.owns(m, name) {
 			k.mayBeAbsent = why
+		}
+	}
+}
+
+// noteRepair is called when dht fsck --repair has run on m. The copies of nodes that are still damaged do not count,
+// because the owner is going to repair or discard them.
+func (o *oracle) noteRepair(m *machine, members []*machine) {
+	holders := o.holders(slices.DeleteFunc(slices.Clone(members), func(m *machine) bool { return m.isDamaged }))
+	for name, k := range o.keys {
+		if o.owns(m, name) && o.copies()-holders[name] >= o.current.Majority() {
+			k.mayBeAbsent = repaired
 		}
 	}
 }

@@ -129,7 +129,12 @@ func (h *household) dump(m *machine) (replies []reply, err error) {
 // errors of the others.
 func (h *household) dumpAll() error {
 	h.t.Helper()
-	nodes := h.reachable()
+	return h.dumpThrough(h.reachable()...)
+}
+
+// dumpThrough is like dumpAll for the given nodes.
+func (h *household) dumpThrough(nodes ...*machine) error {
+	h.t.Helper()
 	replies := make([][]reply, len(nodes))
 	failures := make([]error, len(nodes))
 	var wg sync.WaitGroup
@@ -150,7 +155,12 @@ func (h *household) dumpAll() error {
 // the reads that gave no answer.
 func (h *household) readAll() error {
 	h.t.Helper()
-	nodes := h.reachable()
+	return h.readThrough(h.reachable()...)
+}
+
+// readThrough is like readAll for the given nodes.
+func (h *household) readThrough(nodes ...*machine) error {
+	h.t.Helper()
 	replies := make([][]reply, len(nodes))
 	failures := make([]error, len(nodes))
 	var wg sync.WaitGroup

@@ -1,0 +1,157 @@
+//go:build unix
+
+package accidents_test
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"dht/client"
+	"dht/nodes/nodetest/needs"
+)
+
+// drainTimeout is the timeout of the requests of dht drain. It is generous, because the command declares a node lost
+// that does not answer in time.
+const drainTimeout = 10 * time.Second
+
+// fault is what goes wrong during a drain.
+type fault string
+
+const (
+	noFault          fault = ""
+	othersPause      fault = "the others become unreachable"
+	othersCrash      fault = "the others crash"
+	leaverPauses     fault = "it becomes unreachable"
+	leaverCrashes    fault = "it crashes"
+	leaverLosesDisk  fault = "it reboots without its disk"
+	everybodyCrashes fault = "all machines crash"
+)
+
+// drain removes a machine from a cluster in which all nodes serve, while a fault happens. Once dht drain says that the
+// node can be stopped, the owner wipes that machine, and the others lose power. No key may need an excuse for that.
+func (h *household) drain(e event) {
+	leaver := h.machines[e.machine]
+	others := slices.DeleteFunc(h.members(), func(m *machine) bool { return m == leaver })
+
+	// The command goes through a node that the fault spares, if there is one.
+	via := others[0]
+	if e.fault == othersPause || e.fault == othersCrash {
+		via = leaver
+	}
+
+	// So few keys move within milliseconds. An absent receiver keeps some on the leaving node until the fault strikes.
+	if e.receiverIsOff {
+		others[1].stopNode(syscall.SIGTERM)
+	}
+
+	command := h.command(via, "drain", leaver.name, "--yes", "--timeout", drainTimeout.String())
+	h.awaitOutput(command, "The cluster is now at epoch")
+	h.strike(e.fault, leaver, others)
+
+	// A promise that is made during the fault is acted on during the fault.
+	isFaulty := e.fault != noFault || e.receiverIsOff
+	if isFaulty && h.endsDespiteFault(command, via) {
+		h.t.Log("dht drain ends while the fault lasts")
+	} else if isFaulty {
+		h.observe()
+		h.endFault()
+	}
+
+	h.awaitOutput(command, "You can now stop "+leaver.name+".")
+	h.t.Logf("dht drain says that %s can be stopped, so it is wiped, and the others crash", leaver.name)
+	h.wipeAndCutPower(leaver)
+	command.succeed()
+
+	for _, m := range others {
+		h.start(m, false)
+	}
+	h.awaitServing()
+}
+
+// awaitOutput waits until a command has printed text.
+func (h *household) awaitOutput(p *process, text string) {
+	h.t.Helper()
+	needs.Poll(needs.Patience, func() bool { return p.hasExited() || strings.Contains(p.output(), text) })
+	if !strings.Contains(p.output(), text) {
+		h.t.Fatalf("dht %v does not say %q:\n%s", p.cmd.Args[1:], text, p.output())
+	}
+}
+
+// strike lets a fault happen.
+func (h *household) strike(f fault, leaver *machine, others []*machine) {
+	switch f {
+	case othersPause:
+		for _, m := range others {
+			m.setPaused(m.isRunning())
+		}
+	case othersCrash:
+		cutPower(others)
+	case leaverPauses:
+		leaver.setPaused(true)
+	case leaverCrashes:
+		leaver.stopNode(syscall.SIGKILL)
+	case leaverLosesDisk:
+		leaver.stopNode(syscall.SIGKILL)
+		leaver.removeDisk(false)
+		h.launch(leaver, leaver.dataFlag(false))
+	case everybodyCrashes:
+		cutPower(h.members())
+	}
+}
+
+// endsDespiteFault reports whether a drain through via ends although the fault lasts. That is right only if the change
+// was complete before the fault. It waits for as long as the progress that the command polls has no node left.
+func (h *household) endsDespiteFault(command *process, via *machine) bool {
+	needs.Until(h.t, "dht drain ends or waits for a node", func() bool {
+		if command.hasExited() {
+			return true
+		}
+
+		var change client.Moving
+		err := h.visit(via, func(ctx context.Context, c *client.Client) (err error) {
+			change, err = c.Moving(ctx)
+			return err
+		})
+		return err != nil || len(change.Left) > 0
+	})
+	return command.hasExited()
+}
+
+// endFault mounts the disks and turns the machines on. The oracle does not learn of it, and so grants no excuse.
+func (h *household) endFault() {
+	for _, m := range h.members() {
+		m.setPaused(false)
+	}
+	for _, m := range h.members() {
+		if m.diskAway {
+			m.stopNode(syscall.SIGTERM)
+			m.returnDisk()
+		}
+		if !m.isRunning() {
+			h.launch(m, m.dataFlag(false))
+		}
+	}
+}
+
+// wipeAndCutPower crashes all nodes, and destroys the data of the one that has left.
+func (h *household) wipeAndCutPower(leaver *machine) {
+	cutPower(h.members())
+	check(h.t, os.RemoveAll(leaver.dataDir()))
+	check(h.t, os.RemoveAll(leaver.unmountedDataDir()))
+	h.machines[leaver.index] = nil
+	h.drained = append(h.drained, leaver)
+}
+
+// cutPower crashes the nodes of several machines at once.
+func cutPower(all []*machine) {
+	for _, m := range all {
+		m.node().signal(syscall.SIGKILL)
+	}
+	for _, m := range all {
+		m.stopNode(syscall.SIGKILL)
+	}
+}
