@@ -3,6 +3,7 @@
 package accidents_test
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -10,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"dht/client"
+	"dht/client/monitor"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -46,30 +49,53 @@ func (h *household) repairDamage() {
 		if !m.isDamaged {
 			continue
 		}
-		if h.awaitReportOfDamage(m).saysAvailable() {
+
+		switch advice := h.awaitAdviceOnDamage(m); {
+		case strings.Contains(advice, "rename"):
 			h.refill(m)
-		} else {
+		case strings.Contains(advice, "dht fsck --repair"):
 			h.fsck(m)
+		default:
+			h.t.Fatalf("the owner cannot follow the advice on the damage of %s: %s", m.name, advice)
 		}
 	}
 }
 
-// awaitReportOfDamage returns a status that names the damage of m, and for which all nodes have answered. With fewer,
-// the verdict would lead to the advice that may lose writes.
-func (h *household) awaitReportOfDamage(m *machine) (s status) {
+// awaitAdviceOnDamage returns what dht doctor advises on the damage of m, once all nodes answer.
+func (h *household) awaitAdviceOnDamage(m *machine) string {
 	h.t.Helper()
+	var advice string
 	needs.Eventually(h.t, func() error {
-		s = h.status(m)
-		if !strings.Contains(string(s), m.name+" has damaged data.") || strings.Contains(string(s), "no answer from") {
-			return fmt.Errorf("dht status does not report the damage of %s among running nodes:\n%s", m.name, s)
-		}
-		return nil
+		return h.visit(m, func(ctx context.Context, c *client.Client) (err error) {
+			advice, err = adviceOnDamage(ctx, c, m.name)
+			return err
+		})
 	})
-	return s
+	return advice
 }
 
-// refill follows the advice for damage while other copies serve the keys. The oracle does not learn of it, because it
-// must lose no write.
+func adviceOnDamage(ctx context.Context, c *client.Client, name string) (string, error) {
+	nodes, err := c.Status(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, n := range nodes {
+		if !n.Up {
+			return "", fmt.Errorf("%s does not answer", n.Name)
+		}
+	}
+
+	findings := monitor.Findings(monitor.Poll{}.Next(nodes).Reports, nil)
+	for _, f := range findings {
+		if strings.HasPrefix(f.Problem, name+" has damaged data") {
+			return f.Advice, nil
+		}
+	}
+	return "", fmt.Errorf("the damage of %s is not among the findings: %v", name, findings)
+}
+
+// refill follows the advice for damage while the other nodes have intact copies. The oracle does not learn of it,
+// because it must lose no write.
 func (h *household) refill(m *machine) {
 	h.t.Logf("%s starts with its data directory renamed", m.name)
 	m.stopNode(syscall.SIGTERM)
@@ -86,8 +112,8 @@ func (h *household) refill(m *machine) {
 	})
 }
 
-// fsck follows the advice for damage that makes keys unavailable. The writes that end each recovery stand for the dump
-// that the owner then loads.
+// fsck follows the advice for any other damage. The writes that end each recovery stand for the dump that the owner
+// then loads.
 func (h *household) fsck(m *machine) {
 	h.t.Logf("dht fsck --repair on %s", m.name)
 	m.stopNode(syscall.SIGTERM)

@@ -52,13 +52,12 @@ func (h *household) drain(e event) {
 	h.awaitOutput(command, "The cluster is now at epoch")
 	h.strike(e.fault, leaver, others)
 
-	// A promise that is made during the fault is acted on during the fault.
-	isFaulty := e.fault != noFault || e.receiverIsOff
-	if isFaulty && h.endsDespiteFault(command, via) {
-		h.t.Log("dht drain ends while the fault lasts")
-	} else if isFaulty {
-		h.observe()
-		h.endFault()
+	// If the receiver returns first, the verdicts that follow depend on the leaving node alone.
+	if e.receiverIsOff && others[0].isReachable() {
+		h.launch(others[1], others[1].dataFlag(false))
+	}
+	if e.fault != noFault {
+		h.outlastFault(command, via)
 	}
 
 	h.awaitOutput(command, "You can now stop "+leaver.name+".")
@@ -101,6 +100,19 @@ func (h *household) strike(f fault, leaver *machine, others []*machine) {
 	case everybodyCrashes:
 		cutPower(h.members())
 	}
+}
+
+// outlastFault acts on a verdict during the fault, and then ends the fault. If the drain ends first, the fault stays,
+// so that the promise of dht drain is tested in the state in which it was made.
+func (h *household) outlastFault(command *process, via *machine) {
+	if !h.endsDespiteFault(command, via) {
+		h.observe()
+	}
+	if command.hasExited() {
+		h.t.Log("dht drain ends while the fault lasts")
+		return
+	}
+	h.endFault()
 }
 
 // endsDespiteFault reports whether a drain through via ends although the fault lasts. That is right only if the change

@@ -30,7 +30,9 @@ func (p *plan) drains() {
 
 // drain removes machine i from a cluster in which storing machines store keys.
 func (p *plan) drain(i, storing int) {
-	faults := []fault{noFault, noFault, othersPause, othersCrash, leaverPauses, leaverCrashes, everybodyCrashes}
+	faults := []fault{
+		noFault, othersPause, othersPause, othersCrash, othersCrash, leaverPauses, leaverCrashes, everybodyCrashes,
+	}
 	if p.machines[i].hasDisk {
 		faults = append(faults, leaverLosesDisk, leaverLosesDisk, leaverLosesDisk)
 	}
