@@ -17,7 +17,7 @@ import (
 // defaultSeeds is the number of seeds that run besides the known ones, unless DHT_SEEDS or -short is given.
 const defaultSeeds = 12
 
-// knownSeeds each reveal a fault of release 0.8.0 or 0.9.0. After a change to [draw], they must be chosen anew.
+// knownSeeds each reveal a fault of a release from 0.8.0 to 0.10.0. After a change to [draw], they must be chosen anew.
 var knownSeeds = []struct {
 	seed   uint64
 	isSlow bool // too slow for -short
@@ -28,6 +28,10 @@ var knownSeeds = []struct {
 	{seed: 876395, isSlow: true},
 	{seed: 5818, isSlow: true}, // both owners start without their disks, and serve empty
 	{seed: 1, isSlow: true},    // a dump takes the answers of two refilling nodes for complete
+
+	{seed: 3},                 // status calls all keys available, while a damaged journal makes the node refuse them
+	{seed: 12, isSlow: true},  // the end of a drain is reported before a member has stored it
+	{seed: 137, isSlow: true}, // a drain ends with keys unmoved, because no member answers
 }
 
 // TestAccidents lets the events of each seed happen to a cluster, and reads and dumps all keys after each. It demands:

@@ -55,6 +55,7 @@ func (h *household) drain(e event) {
 	// If the receiver returns first, the verdicts that follow depend on the leaving node alone.
 	if e.receiverIsOff && others[0].isReachable() {
 		h.launch(others[1], others[1].dataFlag(false))
+		h.awaitContact(others[0], others[1])
 	}
 	if e.fault != noFault {
 		h.outlastFault(command, via)
@@ -78,6 +79,16 @@ func (h *household) awaitOutput(p *process, text string) {
 	if !strings.Contains(p.output(), text) {
 		h.t.Fatalf("dht %v does not say %q:\n%s", p.cmd.Args[1:], text, p.output())
 	}
+}
+
+// awaitContact waits until two nodes reach each other. Before that, status has a reason to promise nothing.
+func (h *household) awaitContact(a, b *machine) {
+	h.t.Helper()
+	reaches := func(from, to *machine) bool {
+		info, err := h.info(from)
+		return err == nil && !slices.Contains(slices.Concat(info.Down, info.Blocked), to.name)
+	}
+	needs.Until(h.t, a.name+" and "+b.name+" reach each other", func() bool { return reaches(a, b) && reaches(b, a) })
 }
 
 // strike lets a fault happen.
@@ -116,10 +127,15 @@ func (h *household) outlastFault(command *process, via *machine) {
 }
 
 // endsDespiteFault reports whether a drain through via ends although the fault lasts. That is right only if the change
-// was complete before the fault. It waits for as long as the progress that the command polls has no node left.
+// was complete before the fault. It returns false once the progress that the command polls has nodes left, and all that
+// are reachable have answered.
 func (h *household) endsDespiteFault(command *process, via *machine) bool {
+	isUnheard := func(l client.Leaving) bool {
+		return !l.Up && slices.ContainsFunc(h.reachable(), func(m *machine) bool { return m.name == l.Node })
+	}
+
 	needs.Until(h.t, "dht drain ends or waits for a node", func() bool {
-		if command.hasExited() {
+		if command.hasExited() || !via.isReachable() {
 			return true
 		}
 
@@ -128,7 +144,8 @@ func (h *household) endsDespiteFault(command *process, via *machine) bool {
 			change, err = c.Moving(ctx)
 			return err
 		})
-		return err != nil || len(change.Left) > 0
+		isWaiting := len(change.Left) > 0 && !slices.ContainsFunc(change.Left, isUnheard)
+		return isWaiting || err != nil
 	})
 	return command.hasExited()
 }
