@@ -36,3 +36,14 @@ func TestFormat_Machine(t *testing.T) {
 		t.Errorf("the cluster file has the map %s, want %s", m.ID(), want.SettledMap)
 	}
 }
+
+// TestFormat_NeverHeldKeys reads the record of a node of release 0.10.0, which was stopped before its first write.
+func TestFormat_NeverHeldKeys(t *testing.T) {
+	c, err := configs.Load(filepath.Join("testdata", "22bbbed", "cluster.toml"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if m := c.Machine("a"); !m.NeverHeldKeys || m.Data != "/tmp/dht-fixture/a" {
+		t.Errorf("got %+v, want a node that has run and has held no keys", m)
+	}
+}
