@@ -104,6 +104,59 @@ func TestHandover_KeepsEarlierMaps(t *testing.T) {
 	}
 }
 
+// An operator removes the earlier owners as soon as a member shows the end of a change. If the member then loses power,
+// it must not wait for them again.
+func TestHandover_EndIsStoredBeforeItIsShown(t *testing.T) {
+	handOver := func(b *diskFixture) { b.must(b.CountMisplaced(func() error { return nil })) }
+	report := func(b *diskFixture, earlier ...events.Cluster) {
+		for _, name := range b.Map().Names(nil)[1:] {
+			info := newFixture(t, name, swappedRules(2)).Info()
+			info.Earlier = append([]events.Cluster{}, earlier...)
+			info.Clean = true
+			b.must(b.HandlePeerInfo(info, events.PathNATS))
+		}
+	}
+
+	for name, tt := range map[string]struct {
+		happen        func(b *diskFixture)
+		shown, stored bool
+	}{
+		"a peer is the last":    {func(b *diskFixture) { handOver(b); report(b, cluster(1, 1)) }, true, true},
+		"this node is the last": {func(b *diskFixture) { report(b, cluster(1, 1)); handOver(b) }, false, false},
+		"repair has had its round": {func(b *diskFixture) {
+			report(b, cluster(1, 1))
+			handOver(b)
+			b.must(b.FinishMapChange())
+		}, true, true},
+		"a peer knows the end": {func(b *diskFixture) { report(b) }, true, true},
+		"the write fails": {func(b *diskFixture) {
+			b.disk.writeErr = errDisk
+			handOver(b)
+			report(b, cluster(1, 1))
+		}, true, false},
+		"the write is repeated": {func(b *diskFixture) {
+			b.disk.writeErr = errDisk
+			report(b)
+			b.disk.writeErr = nil
+			b.must(b.FinishMapChange())
+		}, true, true},
+		"the disk has failed": {func(b *diskFixture) {
+			b.CheckStore = func() error { return errDisk }
+			handOver(b)
+			report(b, cluster(1, 1))
+		}, true, false},
+	} {
+		b := newDiskFixture(t, cluster(1, 1))
+		b.must(b.AdoptMap(b.parse(swappedRules(2)), []*placement.Map{}))
+		tt.happen(b)
+
+		info := b.Info()
+		if shown, stored := info.ChangeOver(), len(b.store.Maps()) == 1; shown != tt.shown || stored != tt.stored {
+			t.Errorf("%s: shown = %t and stored = %t, want %t and %t", name, shown, stored, tt.shown, tt.stored)
+		}
+	}
+}
+
 // With several copies, only repair knows when the other owners have a tombstone.
 func TestNode_DoesNotPurgeAloneWithSeveralCopies(t *testing.T) {
 	b := newDiskFixture(t, cluster(1, 3))

@@ -98,18 +98,6 @@ func clustersOf(maps []*placement.Map) (all []events.Cluster) {
 	return all
 }
 
-// finishMapChange is called when this node stops. Repair stores the end of a map change only in its next round, after
-// dht apply may have reported it. Without that record, the next process would wait for the earlier owners again.
-//
-// It saves nothing if the journal is in a stream, whose servers may be down, or if the data directory is not in use.
-func (n *Node) finishMapChange() error {
-	hasData := n.stream == nil && n.directoryInPlace() && n.node.Missing() == nil && !n.node.Refilling()
-	if hasData && len(n.store.Maps()) > 1 {
-		_ = n.node.FinishMapChange() // on a full disk the next process asks the other nodes
-	}
-	return nil
-}
-
 // watchMap logs when the node adopts a newer cluster map.
 func (n *Node) watchMap(ctx context.Context) {
 	for epoch := n.initialMap.Epoch(); ; {
