@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"dht/client"
+	"dht/events"
 	"dht/events/util/prose"
 )
 
@@ -31,20 +32,18 @@ type Progress struct {
 	RemainingMS int64    `json:"remaining_ms,omitempty"` // at the average rate; 0 until the rate is known
 	Down        []string `json:"down,omitempty"`         // down nodes that the change is waiting for
 	Text        string   `json:"text"`                   // a summary for display
+
+	// Leaving has the running nodes that are no longer members, but have keys to hand over; see [Leaving].
+	Leaving []NodeReport `json:"leaving,omitempty"`
 }
 
 // Pace tracks the rate at which the nodes move keys. The zero value is ready to use.
 type Pace struct {
-	epoch     uint64
-	total     int       // keys to move in all
-	peak      int       // the highest count of keys left, from which the rate is measured
-	peakAt    time.Time // the time of that count
-	idleSince time.Time // when the count reached 0; zero while keys are left
+	epoch  uint64
+	total  int       // keys to move in all
+	peak   int       // the highest count of keys left, from which the rate is measured
+	peakAt time.Time // the time of that count
 }
-
-// settleTime is how long the count of keys left must stay at 0 before all are reported as moved. A count of 0 alone
-// proves nothing: nodes also report it just after a change, until they have counted.
-const settleTime = 2 * time.Second
 
 // Next returns the progress of a running change, and the Pace to use for the next call.
 func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
@@ -59,31 +58,48 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	}
 	p.total = max(p.total, change.Total)
 
-	if change.Keys > 0 {
-		p.idleSince = time.Time{}
-	} else if p.idleSince.IsZero() {
-		p.idleSince = now
-	}
-	settled := change.Keys == 0 && now.Sub(p.idleSince) >= settleTime
-
 	progress := Progress{Epoch: p.epoch, Keys: change.Keys, Total: p.total, Bytes: change.Bytes,
 		RemainingMS: p.remaining(change.Keys, now).Milliseconds()}
-	for _, l := range change.Left {
-		if !l.Up {
-			progress.Down = append(progress.Down, l.Node)
+	var obstacles, busy []string
+	for _, c := range awaitedNodes(change) {
+		if !c.hasHandedOver {
+			busy = append(busy, c.Name)
+		}
+		if why := c.obstacle(); why != "" {
+			obstacles = append(obstacles, c.Name+", "+why)
+		}
+		if !c.Up {
+			progress.Down = append(progress.Down, c.Name)
+		} else if c.Rule == "" && !c.hasHandedOver {
+			progress.Leaving = append(progress.Leaving, c)
 		}
 	}
-	if p.peak == 0 && !settled {
-		progress.Total = 0 // not counted yet: a full bar would be wrong
+
+	// A count of 0 proves nothing, and a full bar would be wrong: nodes also report it before they have counted, and
+	// between their attempts to move keys.
+	if change.Keys == 0 && (p.peak == 0 || len(obstacles) > 0) {
+		progress.Total = 0
 	}
 
-	progress.Text = progress.text(settled)
-	// A full disk stalls the change. A node reports no keys left between its attempts to move them, so a count of 0
-	// does not mean that it has finished.
+	progress.Text = progress.text(obstacles, busy)
 	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && progress.Keys == 0 {
 		progress.Text = fmt.Sprintf("No keys can move to %s, whose disk is full: free some space", change.Left[i].Node)
 	}
 	return progress, p
+}
+
+// awaitedNodes returns the reports of the nodes that have not finished a change. They have no counts of requests.
+func awaitedNodes(change client.Moving) (reports []NodeReport) {
+	for _, l := range change.Left {
+		c := NodeReport{Name: l.Node, Up: l.Up}
+		if i := slices.IndexFunc(change.Infos, func(info events.Info) bool { return info.Node == l.Node }); i >= 0 {
+			c.Rule = change.Infos[i].Rule
+			c.fill(change.Infos[i])
+			c.Refusals = nil // not every user may see them
+		}
+		reports = append(reports, c)
+	}
+	return reports
 }
 
 // remaining estimates the time left. It returns 0 until the rate is known.
@@ -97,24 +113,22 @@ func (p Pace) remaining(left int, now time.Time) time.Duration {
 	return max(takes, time.Second).Round(time.Second)
 }
 
-// text summarizes the nodes that are down, and the keys and time left.
-func (p Progress) text(settled bool) string {
+// text summarizes what the change waits for, and the keys and time left. obstacles describes the nodes that cannot do
+// their part, and busy names all that have not reported it as done.
+func (p Progress) text(obstacles, busy []string) string {
 	var parts []string
-	for _, name := range p.Down {
-		parts = append(parts, "waiting for "+name+", which is down")
+	for _, obstacle := range obstacles {
+		parts = append(parts, "waiting for "+obstacle)
 	}
 	switch {
 	case p.Keys > 0:
 		parts = append(parts, fmt.Sprintf("%s of %s %s still to move, %s", humanize.Comma(int64(p.Keys)),
 			humanize.Comma(int64(p.Total)), prose.Form(p.Total, "key is", "keys are"), humanize.Bytes(uint64(p.Bytes))))
-	// A node that is down explains the wait, and nothing is added.
-	case len(parts) > 0:
-	case p.Total == 0:
-		return "Checking the placement of keys"
-	case settled:
-		return "All keys have moved; deleting the old copies"
+	case len(parts) > 0: // they explain the wait
+	case len(busy) > 0:
+		return "Waiting for " + names(busy) + " to check and hand over " + prose.Form(len(busy), "its", "their") + " keys"
 	default:
-		return "Checking for more keys to move"
+		return "Waiting for the nodes to record the end of the change"
 	}
 
 	if p.RemainingMS > 0 {

@@ -13,6 +13,13 @@ func TestPace(t *testing.T) {
 	moving := func(keys, total int) client.Moving {
 		return client.Moving{Map: events.MapID{Epoch: 2}, Left: left, Keys: keys, Total: total, Bytes: int64(keys) * 100}
 	}
+	reported := func(keys int, info events.Info) client.Moving {
+		change := moving(keys, 200)
+		info.Node = "mac"
+		change.Infos = []events.Info{info}
+		return change
+	}
+	const waits = "Waiting for mac to check and hand over its keys"
 	type step struct {
 		after  time.Duration
 		report client.Moving
@@ -21,20 +28,20 @@ func TestPace(t *testing.T) {
 	}
 	for name, steps := range map[string][]step{
 		"to completion": {
-			{0, moving(0, 0), "Checking the placement of keys", ""},
+			{0, moving(0, 0), waits, ""},
 			{time.Second, moving(12000, 14000), "12,000 of 14,000 keys are still to move, 1.2 MB", "░░░░"},
 			{11 * time.Second, moving(9000, 14000), "9,000 of 14,000 keys are still to move, 900 kB, about 30s left", "█░░░"},
 			{12 * time.Second, moving(1, 9000), "1 of 14,000 keys are still to move, 100 B, about 1s left", "███░"},
-			{13 * time.Second, moving(0, 0), "Checking for more keys to move", "████"},
-			{15 * time.Second, moving(0, 0), "All keys have moved; deleting the old copies", "████"},
+			{13 * time.Second, moving(0, 0), waits, "████"},
+			{15 * time.Second, moving(0, 0), waits, "████"},
 		},
 		"the nodes have not counted yet": {
-			{0, moving(0, 2404), "Checking the placement of keys", ""},
+			{0, moving(0, 2404), waits, ""},
 			{time.Second, moving(2404, 2404), "2,404 of 2,404 keys are still to move, 240 kB", "░░░░"},
 		},
-		"there are only copies to delete": {
-			{0, moving(0, 100), "Checking the placement of keys", ""},
-			{2 * time.Second, moving(0, 100), "All keys have moved; deleting the old copies", "████"},
+		"no key has been seen to move": {
+			{0, moving(0, 100), waits, ""},
+			{2 * time.Second, moving(0, 100), waits, ""},
 		},
 		"a disk is full": {
 			{0, client.Moving{Left: []client.Leaving{{Node: "pi", Up: true, Full: true}}},
@@ -43,7 +50,18 @@ func TestPace(t *testing.T) {
 		"a node is down": {
 			{0, client.Moving{Left: append(left, client.Leaving{Node: "pi"}), Keys: 5, Total: 5, Bytes: 50},
 				"waiting for pi, which is down, 5 of 5 keys are still to move, 50 B", "░░░░"},
-			{time.Second, client.Moving{Left: []client.Leaving{{Node: "pi"}}}, "waiting for pi, which is down", "████"},
+			{time.Second, client.Moving{Left: []client.Leaving{{Node: "pi"}}}, "waiting for pi, which is down", ""},
+		},
+		"a node cannot hand over": {
+			{0, reported(84, events.Info{}), "84 of 200 keys are still to move, 8.4 kB", "██░░"},
+			{time.Minute, reported(0, events.Info{Damaged: true}), "waiting for mac, whose data is damaged (run dht doctor)", ""},
+			{time.Hour, reported(0, events.Info{UnreadySubcode: events.SubcodeDataMissing}),
+				"waiting for mac, whose data is missing (run dht doctor)", ""},
+			{time.Hour, reported(0, events.Info{Health: events.HealthBadDisk}),
+				"waiting for mac, which is faulty (run dht doctor)", ""},
+		},
+		"all have handed over": {
+			{0, reported(0, events.Info{Clean: true}), "Waiting for the nodes to record the end of the change", ""},
 		},
 		"another change follows": {
 			{0, moving(100, 100), "100 of 100 keys are still to move, 10 kB", "░░░░"},

@@ -37,6 +37,8 @@ type NodeReport struct {
 
 	Users string `json:"users,omitempty"` // a digest of the users that it admits
 
+	Damaged bool `json:"damaged,omitempty"` // see [events.Info]
+
 	ServesNothing bool   `json:"serves_nothing,omitempty"` // running, but counted as down; see Unready
 	Warning       string `json:"warning,omitempty"`        // a data problem that does not stop service
 	RedisError    string `json:"redis_error,omitempty"`    // see [events.Info]
@@ -77,6 +79,8 @@ type NodeReport struct {
 	wasFull        bool // it has run out of space since it started
 	usersFileError string
 	shortHistory   *ShortHistory
+	isLeaf, isHub  bool
+	hasHandedOver  bool // see [events.Info.Clean]
 
 	mayHoldKeys bool // it is down, and may not have handed over the keys that an earlier map gave it
 }
@@ -195,6 +199,7 @@ func (c *NodeReport) fill(now events.Info) {
 	c.PurgeWaitsFor = now.PurgeWaitsFor
 	c.ClockOffMS = now.ClockOffMS
 	c.ServesNothing = now.Filling
+	c.Damaged = now.Damaged
 	c.Warning = now.Warning
 	c.RedisError = now.RedisError
 	c.SetAside = now.SetAside
@@ -219,6 +224,9 @@ func (c *NodeReport) fill(now events.Info) {
 	c.FullDisk = c.diskIsFull()
 	c.usersFileError = now.UsersFileError
 	c.shortHistory = shortHistoryOf(c.Name, &now)
+	c.hasHandedOver = now.Clean
+	c.isLeaf = now.BeatInterval.Duration() > events.BeatEvery
+	c.isHub = now.Addresses.Hub != ""
 }
 
 // measure sets the rates from a node's current and previous reports, and returns the latencies in between.

@@ -19,6 +19,9 @@ type Report struct {
 	Keys     int      `json:"keys"`  // live keys that damage does not affect
 	Torn     int64    `json:"torn"`  // bytes of unacknowledged writes left by a crash
 	Damage   []Damage `json:"damage,omitempty"`
+
+	// Replicated reports that every map which the directory has in use keeps several copies of each key.
+	Replicated bool `json:"-"`
 }
 
 // Damage is a stretch of a segment that cannot be trusted.
@@ -157,6 +160,9 @@ func (f *files) report(l *loader) (Report, error) {
 	if err != nil {
 		return r, err
 	}
+
+	hasOneCopy := func(m events.Cluster) bool { return m.Copies < 2 }
+	r.Replicated = len(owner.Maps) > 0 && !slices.ContainsFunc(owner.Maps, hasOneCopy)
 
 	for _, s := range f.segments {
 		r.Bytes += s.End

@@ -61,6 +61,8 @@ type Journal struct {
 	full       error       // why writes are suspended until there is space
 	wasFull    bool        // full has been set since Open
 	closed     bool
+
+	damagedSinceOpen atomic.Bool // a read or a merge has met damage
 }
 
 // corruption describes the effect of the damage that Open found. A damaged line may have been a newer record of any
@@ -72,6 +74,9 @@ type corruption struct {
 	places  []string                 // for messages
 }
 
+// fsckAdvice ends the errors about damage.
+const fsckAdvice = "run dht fsck while the node is stopped"
+
 // Name describes the journal's location: a directory path, or "stream" and a name.
 func (j *Journal) Name() string { return j.name }
 
@@ -82,6 +87,9 @@ func (j *Journal) Damage() []string {
 	}
 	return slices.Clone(j.corruption.places)
 }
+
+// IsDamaged reports whether Open, or a read or a merge since then, has found damage.
+func (j *Journal) IsDamaged() bool { return j.corruption != nil || j.damagedSinceOpen.Load() }
 
 // Stats counts the live keys; those that have expired do not count.
 func (j *Journal) Stats() events.StoreStats {

@@ -262,6 +262,8 @@ func (m *merger) merge(p mergePlan) error {
 }
 
 func (m *merger) reportDamaged(s *segment.Segment) {
+	m.journal.damagedSinceOpen.Store(true)
+
 	o := &m.journal.options
 	name := segment.Name(s.Number)
 	o.Log.Error("a segment is damaged; it is left as it is", "segment", name)

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"fmt"
 
 	"dht/events"
 	"dht/nodes/store/index"
@@ -31,7 +32,9 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 		case errors.Is(err, ErrMoved): // merged meanwhile
 			continue
 		case errors.Is(err, events.ErrCorrupt):
+			j.damagedSinceOpen.Store(true)
 			j.options.Notify(events.Event{Type: events.EventCorrupt, Key: key, Detail: err.Error()})
+			err = fmt.Errorf("%w; %s", err, fsckAdvice)
 		case err == nil && j.options.Memory > 0 && len(r.Value) <= index.MaxCachedValue:
 			j.cache(&r, hash, at)
 		}

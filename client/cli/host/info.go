@@ -21,6 +21,7 @@ func (n *Node) describe(info *events.Info) {
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
 	info.History.MaxBytes = historySize(n.settings, n.config)
 
+	info.Damaged = n.store.IsDamaged()
 	info.RedisError = n.redisError()
 	info.Refusals = n.refusals.Counts()
 	info.Revoked = n.settings.RevokedNodes()

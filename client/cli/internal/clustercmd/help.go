@@ -64,7 +64,10 @@ If too few nodes remain for the number of copies, a node whose rule is "nothing"
 or ends in "only" gets all keys. The command warns and asks about that first.
 
 A node that is down can be removed as well. If it may hold the only copy of
-some keys, you must pass --lose-keys.`
+some keys, you must pass --lose-keys.
+
+For a node that is leaving already, the command waits for its keys to move, or
+gives it up if it is down or has lost its data.`
 
 const drainExample = `  dht drain mac --dry-run
   dht drain mac`

@@ -27,3 +27,21 @@ func TestMarkLost_WhileCopiesAreAdded(t *testing.T) {
 		}
 	}
 }
+
+func TestKeysAtStake(t *testing.T) {
+	nodes := []client.NodeStatus{
+		{Name: "nas", Up: true, Expected: 0.75, Info: events.Info{Keys: 300}},
+		{Name: "pi", Expected: 0.25},
+		{Name: "phone", Rule: `prefix "phone/" only`, Prefix: true},
+	}
+	for want, names := range map[string][]string{
+		`about 100 keys`:                                       {"pi"},
+		`all keys with the prefix "phone/"`:                    {"phone"},
+		`all keys with the prefix "phone/" and about 100 keys`: {"pi", "phone"},
+		`keys`: {"one that is leaving"},
+	} {
+		if got := keysAtStake(nodes, names); got != want {
+			t.Errorf("%v: got %q, want %q", names, got, want)
+		}
+	}
+}

@@ -19,7 +19,9 @@ store writes because of their disk or certificate. The problems follow, the
 worst first; dht doctor says what to do about them.
 
 The exit status is 5 if a node is down, faulty or without a quorum, unless its
-rule is "nothing" and it owns no keys.`
+rule is "nothing" and it owns no keys. It is 1 if damaged data makes keys
+unavailable. A node that is leaving counts until it has handed over its keys;
+--json has it in the field "leaving" of each line.`
 
 const statusExample = `  dht status
   dht status --over 5s

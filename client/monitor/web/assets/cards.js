@@ -76,6 +76,7 @@ export const hasFullDisk = node => node.full_disk === true
 function badgeOf(node) {
   if (!node.up && storesNothing(node)) return { state: 'away', word: 'away' }
   if (!node.up) return { state: 'down', word: 'down' }
+  if (node.damaged) return { state: 'unready', word: 'damaged data' }
   if (hasFullDisk(node)) return { state: 'unready', word: 'full disk' }
   if (isFaulty(node)) return { state: 'unready', word: FAULTS[node.health] }
   if (node.unready) return { state: 'unready', word: 'not ready' }

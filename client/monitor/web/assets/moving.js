@@ -3,7 +3,7 @@
 import { el, setText } from './dom.js'
 
 // moving draws into panel, which is hidden while no keys move. It calls announce with a sentence when moving starts or
-// ends.
+// ends. isKnown is false if no node has answered.
 export function moving(panel, { announce }) {
   const title = el('h3', { id: 'moving-title' }, 'Keys are moving')
   const share = el('strong')
@@ -12,8 +12,8 @@ export function moving(panel, { announce }) {
   const text = el('p', { class: 'hint' })
   panel.append(el('div', { class: 'share-note' }, title, share), bar, text)
 
-  return function update(progress) {
-    if (panel.hidden === Boolean(progress)) announce(progress ? 'keys are moving' : 'all keys have moved')
+  return function update(progress, { isKnown }) {
+    if (isKnown && panel.hidden === Boolean(progress)) announce(progress ? 'keys are moving' : 'all keys have moved')
     panel.hidden = !progress
     if (!progress) return
     const { keys, total, text: words } = progress
