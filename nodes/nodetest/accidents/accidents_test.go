@@ -89,7 +89,7 @@ func envUint(t *testing.T, name string, fallback uint64) uint64 {
 }
 
 func run(t *testing.T, seed uint64) {
-	h := &household{t: t, oracle: newOracle()}
+	h := &household{t: t, oracle: newOracle(), usesBus: seed/10%2 == 0}
 	defer func() {
 		if t.Failed() {
 			h.printLogs()

@@ -131,7 +131,8 @@ func (h *household) outlastFault(command *process, via *machine) {
 // are reachable have answered.
 func (h *household) endsDespiteFault(command *process, via *machine) bool {
 	isUnheard := func(l client.Leaving) bool {
-		return !l.Up && slices.ContainsFunc(h.reachable(), func(m *machine) bool { return m.name == l.Node })
+		isReachable := slices.ContainsFunc(h.reachable(), func(m *machine) bool { return m.name == l.Node })
+		return h.usesBus && isReachable && !l.Up // over TCP, a leaving node without its data never answers
 	}
 
 	needs.Until(h.t, "dht drain ends or waits for a node", func() bool {
@@ -139,15 +140,25 @@ func (h *household) endsDespiteFault(command *process, via *machine) bool {
 			return true
 		}
 
-		var change client.Moving
-		err := h.visit(via, func(ctx context.Context, c *client.Client) (err error) {
-			change, err = c.Moving(ctx)
-			return err
-		})
+		change, err := h.progress(via)
 		isWaiting := len(change.Left) > 0 && !slices.ContainsFunc(change.Left, isUnheard)
 		return isWaiting || err != nil
 	})
 	return command.hasExited()
+}
+
+// progress returns what a command that is connected to the node of via learns about a change.
+func (h *household) progress(via *machine) (change client.Moving, err error) {
+	poll := func(ctx context.Context, c *client.Client) error {
+		change, err = c.Moving(ctx)
+		return err
+	}
+	if h.usesBus {
+		err = h.visitBus(via, poll)
+	} else {
+		err = h.visit(via, poll)
+	}
+	return change, err
 }
 
 // endFault mounts the disks and turns the machines on. The oracle does not learn of it, and so grants no excuse.

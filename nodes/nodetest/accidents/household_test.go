@@ -28,6 +28,7 @@ type household struct {
 	machines [machines]*machine // nil until it joins, and after its drain
 	drained  []*machine
 	laptop   string // the home directory from which the owner runs dht status and dht drain
+	usesBus  bool   // those commands connect to a node's bus, and not to its TCP port
 	admin    client.Options
 	oracle   *oracle
 	step     int // the number of the current event, from 1

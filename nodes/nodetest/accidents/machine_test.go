@@ -70,6 +70,8 @@ func (m *machine) path(name string) string { return filepath.Join(m.root, name) 
 
 func (m *machine) addr() string { return fmt.Sprint("127.0.0.1:", m.port) }
 
+func (m *machine) busURL() string { return fmt.Sprint("nats://127.0.0.1:", m.port+1) }
+
 // configDir returns the directory of the cluster file and of the record of the last run.
 func (m *machine) configDir() string {
 	if m.index == first {

@@ -35,7 +35,8 @@ var defaultPorts []struct {
 // TestMain lets the test binary act as dht. Nodes are child processes, because the directories of a user are global to
 // a process.
 func TestMain(m *testing.M) {
-	if len(defaultPorts) == 0 || defaultPorts[0].key != "tcp" || defaultPorts[len(defaultPorts)-1].key != "http" {
+	n := len(defaultPorts)
+	if n < 3 || defaultPorts[0].key != "tcp" || defaultPorts[1].key != "bus" || defaultPorts[n-1].key != "http" {
 		panic("defaultPorts no longer matches the table in package setup")
 	}
 

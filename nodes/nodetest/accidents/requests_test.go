@@ -36,6 +36,19 @@ func (h *household) visit(m *machine, f func(context.Context, *client.Client) er
 	return f(h.t.Context(), c)
 }
 
+// visitBus is like visit, but connects to the bus of the node.
+func (h *household) visitBus(m *machine, f func(context.Context, *client.Client) error) error {
+	o := h.admin
+	o.Timeout = requestTimeout
+	o.Servers = []string{m.busURL()}
+	c, err := client.ConnectContext(h.t.Context(), o)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return f(h.t.Context(), c)
+}
+
 // info returns the state of the node of m, from which dht status derives its advice. Unlike that command, it does not
 // wait for other nodes.
 func (h *household) info(m *machine) (events.Info, error) {

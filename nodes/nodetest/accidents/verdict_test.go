@@ -46,6 +46,9 @@ func (s status) promisesMargin() bool {
 func (h *household) command(via *machine, args ...string) *process {
 	h.t.Helper()
 	flags := []string{"--config", "home/cluster.toml", "--tcp", via.addr()}
+	if h.usesBus {
+		flags = []string{"--config", "home/cluster.toml", "--server", via.busURL()}
+	}
 	return startProcess(h.t, h.laptop, via.port, slices.Concat(args, flags)...)
 }
 
