@@ -32,6 +32,7 @@ var knownSeeds = []struct {
 	{seed: 3},                 // status calls all keys available, while a damaged journal makes the node refuse them
 	{seed: 12, isSlow: true},  // the end of a drain is reported before a member has stored it
 	{seed: 137, isSlow: true}, // a drain ends with keys unmoved, because no member answers
+	{seed: 147, isSlow: true}, // status calls all keys available, while a leaving node lacks its disk
 }
 
 // TestAccidents lets the events of each seed happen to a cluster, and reads and dumps all keys after each. It demands:
