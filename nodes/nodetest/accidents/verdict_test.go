@@ -81,8 +81,8 @@ func (h *household) observe() {
 
 // checkVerdict uses the keys through m, if s promises that they are available.
 //
-// One failed request does not refute a verdict: the cluster may have changed since, a failover takes seconds, and a busy
-// machine causes timeouts. The verdict is wrong if status keeps repeating it while the requests keep failing.
+// One failed request does not refute a verdict: the cluster may have changed since, a failover takes seconds, and a
+// busy machine causes timeouts. The verdict is wrong if status keeps repeating it while the requests keep failing.
 func (h *household) checkVerdict(m *machine, s status) {
 	h.t.Helper()
 	needs.Eventually(h.t, func() error {
