@@ -12,6 +12,7 @@ import (
 	"syscall"
 
 	"dht/client"
+	"dht/client/cli/host"
 	"dht/client/monitor"
 	"dht/nodes/nodetest/needs"
 )
@@ -32,6 +33,7 @@ func (h *household) damageJournal(m *machine, e event) {
 
 	file := files[len(files)*e.percent/100]
 	m.isDamaged = true
+	m.setAsideAtDamage = len(host.SetAsideDirs(m.dataDir()))
 	if e.kind == removeFile {
 		check(h.t, os.Remove(file))
 		return
@@ -51,6 +53,8 @@ func (h *household) repairDamage() {
 		}
 
 		switch advice := h.awaitAdviceOnDamage(m); {
+		case m.hasSetDamageAside():
+			m.isDamaged = false
 		case strings.Contains(advice, "rename"):
 			h.refill(m)
 		case strings.Contains(advice, "dht fsck --repair"):
@@ -61,11 +65,21 @@ func (h *household) repairDamage() {
 	}
 }
 
-// awaitAdviceOnDamage returns what dht doctor advises on the damage of m, once all nodes answer.
+// hasSetDamageAside reports whether the node has replaced its damaged directory by itself. It does so if the damage has
+// removed its newest records, and another node remembers them.
+func (m *machine) hasSetDamageAside() bool {
+	return len(host.SetAsideDirs(m.dataDir())) > m.setAsideAtDamage
+}
+
+// awaitAdviceOnDamage returns what dht doctor advises on the damage of m, once all nodes answer. It returns "" if the
+// node has set the damage aside.
 func (h *household) awaitAdviceOnDamage(m *machine) string {
 	h.t.Helper()
 	var advice string
 	needs.Eventually(h.t, func() error {
+		if m.hasSetDamageAside() {
+			return nil
+		}
 		return h.visit(m, func(ctx context.Context, c *client.Client) (err error) {
 			advice, err = adviceOnDamage(ctx, c, m.name)
 			return err

@@ -110,6 +110,7 @@ type plannedMachine struct {
 	isMember, hasDisk         bool
 	isOff, isPaused, diskAway bool
 	isHarmed                  bool // its files have changed since it stopped
+	lacksFile                 bool // a file of its journal was removed since all nodes last served
 	backups                   int
 }
 

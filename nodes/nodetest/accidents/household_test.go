@@ -201,7 +201,8 @@ func (h *household) start(m *machine, namesData bool) { h.startWith(m, m.dataFla
 func (h *household) startWith(m *machine, flags []string) {
 	h.oracle.noteStart(m, h.members(), h.rememberedOf(m))
 	info := h.launch(m, flags)
-	if !m.lacksData() && info.UnreadySubcode == events.SubcodeDataMissing {
+	isIntact := !m.lacksData() && !m.isDamaged
+	if isIntact && info.UnreadySubcode == events.SubcodeDataMissing {
 		h.t.Fatalf("%s reports that its data is missing, although %s is intact", m.name, m.dataDir())
 	}
 }

@@ -43,6 +43,8 @@ type machine struct {
 	dataIsGone bool
 	// isDamaged reports that the journal was damaged, and the owner has not followed the advice yet.
 	isDamaged bool
+	// setAsideAtDamage is the number of directories that had been set aside when the journal was last damaged.
+	setAsideAtDamage int
 	// setAsideAtStart is the number of directories that had been set aside when the node last started.
 	setAsideAtStart int
 }

@@ -2,6 +2,8 @@
 
 package accidents_test
 
+import "slices"
+
 // This file draws the households in which a machine is drained, and those in which files are damaged. They lose no data
 // in other ways, so the oracle has few excuses for them.
 
@@ -91,9 +93,12 @@ func (p *plan) damage(i int) {
 		p.write(i)
 	}
 
+	// So small a journal is one file. To remove it from several machines is to lose all copies, which losses draws.
+	anyLacksFile := slices.ContainsFunc(p.machines[:], func(m plannedMachine) bool { return m.lacksFile })
 	how := changeByte
-	if p.oneIn(3) {
+	if p.oneIn(3) && !anyLacksFile {
 		how = removeFile
+		p.machines[i].lacksFile = true
 	}
 	p.add(event{kind: stop, machine: i})
 	p.add(event{kind: how, machine: i, percent: p.random.IntN(100)})
