@@ -1,6 +1,6 @@
 // Checks of the web UI with three copies of each key, and a node that is down for a while.
 import assert from 'node:assert/strict'
-import { mkdirSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { Cluster, names } from './cluster.mjs'
 import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
@@ -52,6 +52,8 @@ export async function copies(browser, binary, dir) {
     await colons(screen, cluster)
     await mapChange(screen, cluster)
     await limitedUser(screen, cluster)
+    await progressBar(screen, cluster)
+    await damage(screen, cluster)
     assert.deepEqual(screen.problems, [])
   } finally {
     cluster.stop()
@@ -66,6 +68,30 @@ async function mapChange(screen, cluster) {
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
   await screen.shows('#facts', /^served by linux/)
   await screen.card('linux', 'MD5 is odd')
+}
+
+// progressBar checks the share of moved keys. A real move of a few keys is over before a poll has counted them.
+async function progressBar(screen, cluster) {
+  const status = await (await fetch(`${cluster.pages.linux}v1/status`)).json()
+  status.moving = { keys: 1, total: 4, text: '1 of 4 keys are still to move' }
+  const body = `event: status\ndata: ${JSON.stringify(status)}\n\n`
+  await screen.page.route('**/v1/events', route => route.fulfill({ contentType: 'text/event-stream', body }))
+  await screen.page.reload()
+  await screen.shows('#moving', /Keys are moving.*75 %.*1 of 4 keys/)
+  assert.equal(await screen.page.getAttribute('#moving [role=progressbar]', 'aria-valuenow'), '75')
+  await screen.page.unroute('**/v1/events')
+}
+
+// damage checks that a damaged journal is shown, at one copy.
+async function damage(screen, cluster) {
+  await cluster.kill('mac')
+  const journal = `${cluster.dir}/mac/00000001.jsonl`
+  writeFileSync(journal, readFileSync(journal, 'latin1').replace(`"key":"${KEY}"`, '"key":"greating"'), 'latin1')
+  await cluster.up('mac')
+  await screen.page.reload()
+  await screen.card('mac', 'damaged data')
+  await screen.shows('#link', 'damaged data')
+  await screen.shows('#verdict', 'Keys are unavailable, because the data of mac is damaged.')
 }
 
 // verdict checks the view with mac down: the keys stay on a phone's first screen, and advice takes a click.

@@ -246,7 +246,7 @@ func totalNote(c placement.Change, copies events.Copies, stored *usage) []string
 	sizes := stored.moveSizes(c)
 	size := total(sizes)
 	dependsOnData := len(c.Prefixes) > 0 || c.Tagged // so no share describes all moves
-	if dependsOnData && sizes != nil {
+	if dependsOnData && sizes != nil && !slices.Contains(sizes, nil) {
 		return []string{"In total, about " + size.estimate() + " will move."}
 	}
 
