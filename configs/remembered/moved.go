@@ -10,6 +10,7 @@ import (
 	"dht/configs"
 	"dht/events"
 	"dht/events/util/shellword"
+	"dht/nodes/placement"
 )
 
 // Move describes a node that must not start, because it might leave its keys behind in another data directory.
@@ -22,6 +23,8 @@ type Move struct {
 	other string // the directory that the node could use instead of last
 	kind  moveKind
 	role  string // what the message calls other if both have data: "default" or "previous"
+
+	refills bool // the other nodes have the keys of last; set only for lastIsEmpty
 }
 
 // moveKind says which of the two directories of a [Move] have data.
@@ -64,7 +67,7 @@ func FindMove(c *configs.Config, n configs.Node) *Move {
 	switch dir := c.DefaultDataFolder(n); {
 	case !hasDataOf(c, last):
 		if machine.Previous != "" && competes(dir) {
-			return &Move{node: n.Name, last: last, other: dir, kind: lastIsEmpty}
+			return &Move{node: n.Name, last: last, other: dir, kind: lastIsEmpty, refills: !hadOnlyCopies(c, n.Name, dir)}
 		}
 	case competes(dir):
 		return &Move{node: n.Name, last: last, other: dir, role: "default"}
@@ -92,8 +95,15 @@ func (m *Move) Advice(start string) string {
 	last := shellword.Path(m.last)
 	switch m.kind {
 	case lastIsEmpty:
-		return fmt.Sprintf("mount or restore the first, because the second may be outdated; "+
-			"if you have moved the data to the second, run: %s --data %s", start, shellword.Path(m.other))
+		const mount = "mount or restore the first, because the second may be outdated; "
+		other := shellword.Path(m.other)
+		if !m.refills {
+			return fmt.Sprintf(mount+"if the first is lost, or you have moved the data to the second, run: %s --data %s",
+				start, other)
+		}
+		return fmt.Sprintf(mount+"if the first is lost, run: mv %s %s; the next start then copies the keys from the "+
+			"other nodes; if you have moved the data to the second, run: %s --data %[1]s",
+			other, shellword.Path(unusedName(m.other)), start)
 	case otherIsEmpty:
 		return fmt.Sprintf("to keep the keys, set data or --data to the directory that has them; "+
 			"to start empty on purpose, first run: mv %s %s", last, shellword.Path(unusedName(m.last)))
@@ -168,4 +178,14 @@ func hasOnlyCopies(c *configs.Config, dir string) bool {
 	// Copies is negative for copies = "every-match", which stores a key on every node whose rule matches it. That may
 	// be a single node too.
 	return slices.ContainsFunc(stored.Maps, func(m events.Cluster) bool { return m.Copies < 2 })
+}
+
+// hadOnlyCopies is like hasOnlyCopies, for a node whose last data directory is gone. The maps in its older directory
+// dir may be outdated, so they count only if the machine has saved none.
+func hadOnlyCopies(c *configs.Config, node, dir string) bool {
+	maps := Maps(c, node)
+	if maps == nil {
+		return hasOnlyCopies(c, dir)
+	}
+	return slices.ContainsFunc(maps, func(m *placement.Map) bool { return m.Copies() < 2 })
 }

@@ -122,4 +122,17 @@ func TestFindMove_DefaultDirectoryMayBeOutdated(t *testing.T) {
 			t.Errorf("after a run in %s, got %+v, want a refusal", previous, move)
 		}
 	}
+
+	// The saved maps are newer than those in the default directory, and so decide the advice for a lost disk.
+	for copies, want := range map[events.Copies]string{1: "dht node --data ", 2: "mv "} {
+		m := events.Cluster{Name: c.Name, Epoch: 2, Copies: copies,
+			Nodes: []events.Member{{Name: "pi", Rule: "otherwise"}, {Name: "nas", Rule: "otherwise"}}}
+		if err := remembered.SaveMaps(c, "pi", []events.Cluster{m}); err != nil {
+			t.Fatal(err)
+		}
+		advice := remembered.FindMove(c, n).Advice("dht node")
+		if _, first, _ := strings.Cut(advice, "run: "); !strings.HasPrefix(first, want) {
+			t.Errorf("with %s copies, got %q, want the command %q first", copies, advice, want)
+		}
+	}
 }

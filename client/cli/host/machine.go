@@ -40,6 +40,7 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 	if move := remembered.FindMove(c, self); move != nil {
 		return self, move.Refusal(nodeCommand(c, self.Name))
 	}
+	recordChoiceOfDefault(c, self)
 
 	const startsEmpty = "this node has run before, but starts with an empty data directory"
 	switch abs, _ := filepath.Abs(dir); {
@@ -57,6 +58,17 @@ func chooseDataDir(c *configs.Config, self configs.Node, log *slog.Logger) (conf
 		self.Data = dir
 	}
 	return self, remembered.CheckIdentity(c, dir)
+}
+
+// recordChoiceOfDefault notes that the user has named the default directory in place of one that is gone. It does not
+// wait for the start to succeed: a node whose key is revoked needs dht join first, which cannot name a directory.
+func recordChoiceOfDefault(c *configs.Config, self configs.Node) {
+	m := c.Machine(self.Name)
+	isChosen := self.Data == c.DefaultDataFolder(self) && c.HasData(self)
+	if isChosen && m.Previous != "" && !c.HasData(configs.Node{Data: m.Data}) {
+		m.Previous = ""
+		_ = c.SaveMachine(self.Name, m) // the configuration directory may be read-only
+	}
 }
 
 // nodeCommand returns the command that starts a node of c as in its last run.
