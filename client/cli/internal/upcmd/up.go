@@ -261,7 +261,12 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 		fmt.Fprintln(out, "exited")
 		return nil
 	}
-	fmt.Fprintf(out, "%v; start it again with: %s\n", err, a.CommandLine(p.command)) // out would escape a color
+
+	advice := "start it again with: " + a.CommandLine(p.command)
+	if cmd.ProcessState.ExitCode() == app.ExitConfig {
+		advice = "the same command would fail again, so follow its message above"
+	}
+	fmt.Fprintf(out, "%v; %s\n", err, advice) // out would escape a color
 	return fmt.Errorf("%s: %w", p.name, err)
 }
 
