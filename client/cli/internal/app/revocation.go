@@ -56,15 +56,16 @@ func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) 
 		a.Notef("If the admin's password was on that machine, change it: dht users add admin")
 	}
 
+	if warning := r.caKeyWarning(nodes); warning != "" {
+		a.Notef("%s", warning)
+	}
+
 	// older are the nodes whose release knows no revocations: they leave CAKey empty. later are the nodes that are down
 	// or have missed the revocation, and will learn of it from a peer.
 	var older, later []string
 	for _, n := range nodes {
 		switch {
 		case n.Name == r.Node:
-			if n.Info.CAKey == events.CAKeyPresent {
-				a.Notef("It has the CA key, and can sign itself a new certificate: replace the CA with dht recover.")
-			}
 		case n.Up && n.Info.CAKey == "":
 			older = append(older, n.Name)
 		case !n.Up || slices.Contains(missed, n.Name):
@@ -78,4 +79,27 @@ func (r *Revocation) Report(a *App, nodes []client.NodeStatus, missed []string) 
 	if len(older) > 0 {
 		a.Notef("Still accepted by %s: upgrade nodes of v0.2.0 and older.", strings.Join(older, ", "))
 	}
+}
+
+// caKeyWarning returns a warning if the revoked machine has the CA key, or may have it, and otherwise "". A stolen
+// machine is usually off, and so reports nothing.
+func (r *Revocation) caKeyWarning(nodes []client.NodeStatus) string {
+	own := ""
+	isElsewhere := false
+	for _, n := range nodes {
+		if n.Name == r.Node {
+			own = n.Info.CAKey
+		} else if n.Info.CAKey == events.CAKeyPresent {
+			isElsewhere = true
+		}
+	}
+
+	const risk = "can sign itself a new certificate: replace the CA with dht recover."
+	switch {
+	case own == events.CAKeyPresent:
+		return "It has the CA key, and " + risk
+	case own == events.CAKeyAbsent || isElsewhere:
+		return ""
+	}
+	return "It may have the CA key, because no other running node has it. If so, it " + risk
 }
