@@ -67,7 +67,8 @@ func FindMove(c *configs.Config, n configs.Node) *Move {
 	switch dir := c.DefaultDataFolder(n); {
 	case !hasDataOf(c, last):
 		if machine.Previous != "" && competes(dir) {
-			return &Move{node: n.Name, last: last, other: dir, kind: lastIsEmpty, refills: !hadOnlyCopies(c, n.Name, dir)}
+			refills := !hadOnlyCopies(c, n.Name, dir)
+			return &Move{node: n.Name, last: last, other: dir, kind: lastIsEmpty, refills: refills}
 		}
 	case competes(dir):
 		return &Move{node: n.Name, last: last, other: dir, role: "default"}
@@ -98,8 +99,8 @@ func (m *Move) Advice(start string) string {
 		const mount = "mount or restore the first, because the second may be outdated; "
 		other := shellword.Path(m.other)
 		if !m.refills {
-			return fmt.Sprintf(mount+"if the first is lost, or you have moved the data to the second, run: %s --data %s",
-				start, other)
+			return fmt.Sprintf(mount+"if the first is lost, or you have moved the data to the second, "+
+				"run: %s --data %s", start, other)
 		}
 		return fmt.Sprintf(mount+"if the first is lost, run: mv %s %s; the next start then copies the keys from the "+
 			"other nodes; if you have moved the data to the second, run: %s --data %[1]s",
