@@ -8,6 +8,21 @@ import (
 	"dht/events"
 )
 
+// Only the nodes that are not members any more are listed as leaving, and without the refusals of other users.
+func TestPace_Leaving(t *testing.T) {
+	change := client.Moving{
+		Left: []client.Leaving{{Node: "member", Up: true}, {Node: "old", Up: true}},
+		Infos: []events.Info{
+			{Node: "member", Rule: "otherwise"},
+			{Node: "old", Refusals: []events.RefusalCount{{User: "shop"}}},
+		},
+	}
+	got, _ := Pace{}.Next(change, time.Now())
+	if len(got.Leaving) != 1 || got.Leaving[0].Name != "old" || got.Leaving[0].Refusals != nil {
+		t.Errorf("got %+v, want only old, without refusals", got.Leaving)
+	}
+}
+
 func TestPace(t *testing.T) {
 	left := []client.Leaving{{Node: "mac", Up: true}}
 	moving := func(keys, total int) client.Moving {

@@ -387,6 +387,20 @@ func TestLoad_BoundsLostVersions(t *testing.T) {
 	}
 }
 
+// Damage that arises while the journal is open is reported from the first read that meets it.
+func TestIsDamaged_WhileOpen(t *testing.T) {
+	d := layout{"a=1"}.disk(t)
+	j := open(t, "data", store.Options{FS: d, Memory: 1})
+	storetest.NewHarness(t, j).Put("b", "to be damaged")
+	flip(t, d, "to be damaged")
+	if j.IsDamaged() {
+		t.Error("the journal reports damage that it has not met")
+	}
+	if _, err := j.Get([]byte("b")); !errors.Is(err, events.ErrCorrupt) || !j.IsDamaged() {
+		t.Errorf("got %v and IsDamaged = %t, want the damage in both", err, j.IsDamaged())
+	}
+}
+
 // A record that is damaged while the journal is open counts as at least as new as it was, also if the start has found
 // other damage.
 func TestCorrupt_WhileOpen(t *testing.T) {
