@@ -31,14 +31,15 @@ func damageFindings(reports []NodeReport, change *Progress) (list []Finding) {
 
 // RefillAdvice says how to replace the damaged data of a stopped node at several copies. A repaired directory would not
 // do: it has forgotten writes, and could outvote their last copy together with an owner that has missed them.
-const RefillAdvice = "rename the directory and start the node, which copies its keys once all other nodes are up"
+const RefillAdvice = "rename the directory and keep it, " +
+	"then start the node, which copies its keys once all other nodes are up"
 
 // canRefill reports whether the other nodes have the keys of c. A node that is down is assumed to have its data.
 func canRefill(c NodeReport, reports []NodeReport) bool {
 	hasOneCopy := func(m events.Cluster) bool { return m.Copies < 2 }
 	hasLostData := func(other NodeReport) bool {
-		return other.Name != c.Name && !other.StoresNothing() &&
-			(other.Damaged || other.unreadySubcode == events.SubcodeDataMissing)
+		isIncomplete := other.Damaged || other.ServesNothing // the latter is refilling, or lacks its data
+		return other.Name != c.Name && !other.StoresNothing() && isIncomplete
 	}
 	return !hasOneCopy(c.cluster) && !slices.ContainsFunc(c.earlier, hasOneCopy) &&
 		!slices.ContainsFunc(reports, hasLostData)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -42,6 +43,7 @@ type TCP struct {
 	greeting      *Greeting  // of the latest handshake; nil once used
 	epoch         uint64     // see Epoch
 	noSecondUntil time.Time  // until when not to dial second, after a failure
+	involved      []string   // see SetInvolved
 }
 
 // EntryConn is a connection to the entry node. The fields after ready may be read once ready is closed.
@@ -96,7 +98,7 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 
 	names := []string{to}
 	if to == "" {
-		names = conn.names
+		names = t.recipients(conn, m.Op)
 	}
 
 	text := m.Text()
@@ -142,6 +144,26 @@ func (t *TCP) Ask(ctx context.Context, to string, m Message, take func([]byte) b
 		}
 	}
 	return 1, nil
+}
+
+// SetInvolved names the nodes of the maps in use, which requests for info must reach. A connection knows only the
+// members at the time of its handshake, and so lacks the nodes that are leaving or have joined since.
+func (t *TCP) SetInvolved(names []string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.involved = names
+}
+
+// recipients returns the nodes that get a broadcast.
+func (t *TCP) recipients(conn *EntryConn, op events.Op) []string {
+	if op != events.OpInfo {
+		return conn.names
+	}
+
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	isKnown := func(name string) bool { return slices.Contains(conn.names, name) }
+	return slices.Concat(conn.names, slices.DeleteFunc(slices.Clone(t.involved), isKnown))
 }
 
 // replyGrace is how long the connection still waits for a reply after the request's timeout. The caller has given up by

@@ -132,7 +132,7 @@ func (h *household) outlastFault(command *process, via *machine) {
 func (h *household) endsDespiteFault(command *process, via *machine) bool {
 	isUnheard := func(l client.Leaving) bool {
 		isReachable := slices.ContainsFunc(h.reachable(), func(m *machine) bool { return m.name == l.Node })
-		return h.usesBus && isReachable && !l.Up // over TCP, a client asks only the members
+		return isReachable && !l.Up
 	}
 
 	needs.Until(h.t, "dht drain ends or waits for a node", func() bool {
