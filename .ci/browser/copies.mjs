@@ -63,7 +63,7 @@ export async function copies(browser, binary, dir) {
 // mapChange checks that a change of the cluster map shows its progress.
 async function mapChange(screen, cluster) {
   const applied = cluster.apply({ 'copies = 3': 'copies = 1', 'md5 % 2 == 0': 'md5 % 2 == 1' })
-  await screen.shows('#moving', /Keys are moving.*Waiting for .* to check and hand over (its|their) keys/)
+  await screen.shows('#moving', /Keys are moving.*Waiting for .* to finish checking and moving keys/)
   await applied
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
   await screen.shows('#facts', /^served by linux/)

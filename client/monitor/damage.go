@@ -18,9 +18,13 @@ func damageFindings(reports []NodeReport, change *Progress) (list []Finding) {
 		f := KindDamaged.found("%s has damaged data, which dht fsck lists.", c.Name)
 		f.Node = c.Name
 		f.Severe = slices.Contains(newService(reports, change).blocking(), c.Name)
-		if canRefill(c, all) {
+		switch {
+		case canRefill(c, all):
 			f.Advice = "stop " + c.Name + ", and check its data directory with dht fsck; " + RefillAdvice
-		} else {
+		case c.Copies > 1:
+			f.Advice = "the other copies are incomplete too, so stop all damaged nodes, and run dht fsck --repair on each; " +
+				"save dht dump --data DIR of each before you start one, because keys may go back to older values"
+		default:
 			f.Advice = "stop " + c.Name + ", run dht fsck --repair on its machine, and start it; " +
 				"that command says which keys may be lost or outdated"
 		}

@@ -80,6 +80,9 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 	if change.Keys == 0 && (p.peak == 0 || len(obstacles) > 0) {
 		progress.Total = 0
 	}
+	if len(obstacles) > 0 {
+		progress.RemainingMS = 0
+	}
 
 	progress.Text = progress.text(obstacles, busy)
 	if i := slices.IndexFunc(change.Left, func(l client.Leaving) bool { return l.Full }); i >= 0 && progress.Keys == 0 {
@@ -126,7 +129,7 @@ func (p Progress) text(obstacles, busy []string) string {
 			humanize.Comma(int64(p.Total)), prose.Form(p.Total, "key is", "keys are"), humanize.Bytes(uint64(p.Bytes))))
 	case len(parts) > 0: // they explain the wait
 	case len(busy) > 0:
-		return "Waiting for " + names(busy) + " to check and hand over " + prose.Form(len(busy), "its", "their") + " keys"
+		return "Waiting for " + names(busy) + " to finish checking and moving keys"
 	default:
 		return "Waiting for the nodes to record the end of the change"
 	}

@@ -34,7 +34,7 @@ func TestPace(t *testing.T) {
 		change.Infos = []events.Info{info}
 		return change
 	}
-	const waits = "Waiting for mac to check and hand over its keys"
+	const waits = "Waiting for mac to finish checking and moving keys"
 	type step struct {
 		after  time.Duration
 		report client.Moving

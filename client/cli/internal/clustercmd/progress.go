@@ -19,11 +19,12 @@ const (
 	barCells = 20
 )
 
-// watchChange shows the progress of the change to the given epoch until it is complete.
-func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64) error {
+// watchChange shows the progress of the change to the given epoch until it is complete. It returns the cluster's epoch
+// by then.
+func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64) (uint64, error) {
 	show := a.StatusLine()
 	advised := map[string]bool{}
-	err := pollChange(ctx, c, epoch, func(p monitor.Progress) {
+	reached, err := pollChange(ctx, c, epoch, func(p monitor.Progress) {
 		for _, name := range p.Down {
 			if !advised[name] {
 				show("")
@@ -44,7 +45,7 @@ func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64
 	case err == nil:
 		a.Notef("Every key is where it belongs.")
 	}
-	return err
+	return reached, err
 }
 
 // adviseOnDown explains how to complete a change that waits for the named node, which is down. It returns false, and
@@ -64,19 +65,20 @@ func adviseOnDown(ctx context.Context, a *app.App, c *client.Client, name string
 }
 
 // pollChange calls show with the progress of the change to the given epoch, until a member reports that it is complete.
-func pollChange(ctx context.Context, c *client.Client, epoch uint64, show func(monitor.Progress)) error {
+// It returns the epoch of that report.
+func pollChange(ctx context.Context, c *client.Client, epoch uint64, show func(monitor.Progress)) (uint64, error) {
 	var pace monitor.Pace
 	for {
 		change, err := c.Moving(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return context.Cause(ctx)
+			return 0, context.Cause(ctx)
 		case err != nil && !errors.Is(err, events.ErrUnreachable):
-			return err
+			return 0, err
 		case err != nil, change.Map.Epoch < epoch: // a node that has missed the change knows nothing about it
 			show(monitor.Progress{Text: "Waiting for an answer from a node that has the new cluster map"})
 		case len(change.Left) == 0:
-			return nil
+			return change.Map.Epoch, nil
 		default:
 			var progress monitor.Progress
 			progress, pace = pace.Next(change, time.Now())
