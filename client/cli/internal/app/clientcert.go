@@ -76,6 +76,10 @@ func loadKeyPair(certFile, keyFile string) (none tls.Certificate, _ error) {
 		return none, errors.New("NATS_KEY is set, but NATS_CERT is not; set both")
 	case keyFile == "":
 		return none, errors.New("NATS_CERT is set, but NATS_KEY is not; set both")
+	case MayBeSecret(certFile): // one file may have both the certificate and its key
+		return none, fmt.Errorf("NATS_CERT: %w; correct NATS_CERT", errNotAPath)
+	case MayBeSecret(keyFile):
+		return none, fmt.Errorf("NATS_KEY: %w; correct NATS_KEY", errNotAPath)
 	}
 
 	cert, err := configs.ReadText(certFile)
