@@ -26,6 +26,9 @@ type Config struct {
 	Allowed []string      // variables that may be set although they load code
 	Items   []client.Item // their keys lack the prefix
 	size    int           // the bytes of their keys and values
+
+	SkipsFolders bool            // leave out a key with a further slash, instead of refusing its name
+	Folders      map[string]bool // those that were left out, with the prefix
 }
 
 // RegisterAllow adds the flag that sets [Config.Allowed].
@@ -45,6 +48,12 @@ func (c *Config) Add(item client.Item) error {
 			app.ErrUsage, item.Key)
 	}
 
+	// A name that begins with a slash shows that the prefix lacks its own, which Check reports.
+	if i := bytes.IndexByte(name, '/'); c.SkipsFolders && i > 0 {
+		c.noteFolder(c.Prefix + string(name[:i+1]))
+		return nil
+	}
+
 	c.size += len(item.Key) + len(item.Value)
 	if c.size > maxConfiguration {
 		return fmt.Errorf("%w: the keys and values exceed %d MiB: select fewer with --prefix",
@@ -52,6 +61,16 @@ func (c *Config) Add(item client.Item) error {
 	}
 	c.Items = append(c.Items, client.Item{Key: bytes.Clone(name), Value: bytes.Clone(item.Value)})
 	return nil
+}
+
+// noteFolder records a skipped folder, unless there are too many to name.
+func (c *Config) noteFolder(folder string) {
+	if c.Folders == nil {
+		c.Folders = map[string]bool{}
+	}
+	if len(c.Folders) < maxRefusals {
+		c.Folders[folder] = true
+	}
 }
 
 // Check returns an error that names all items that may not be environment variables.

@@ -91,6 +91,40 @@ func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 	return j, nil
 }
 
+// Forward passes on a signal that this process has received. One that asks a server to reload goes to the command alone,
+// because it would kill the server's workers. SIGHUP may also mean that the terminal has closed, which concerns all.
+func (j *Job) Forward(sig os.Signal) {
+	isReload := sig == syscall.SIGUSR1 || sig == syscall.SIGUSR2 || (sig == syscall.SIGHUP && !j.hasLostTerminal())
+	if isReload {
+		_ = syscall.Kill(int(j.Group), sig.(syscall.Signal))
+		return
+	}
+	j.Signal(sig)
+}
+
+// hasLostTerminal reports whether this process had a terminal when the job started, and has none now.
+func (j *Job) hasLostTerminal() bool {
+	if j.tty == nil {
+		return false
+	}
+	_, err := j.foregroundGroup()
+	return err != nil
+}
+
+// HasTerminal reports whether the job is in the foreground, so that Ctrl-C reaches it instead of this process. That
+// lasts until Close, even if the command has exited.
+func (j *Job) HasTerminal() bool {
+	if j.tty == nil {
+		return false
+	}
+	owner, err := j.foregroundGroup()
+	return err == nil && owner == int(j.Group)
+}
+
+func (j *Job) foregroundGroup() (int, error) {
+	return unix.IoctlGetInt(int(j.tty.Fd()), unix.TIOCGPGRP)
+}
+
 // wait returns the exit status of the command. It notifies blocked when the command stops for lack of the terminal.
 func (j *Job) wait(blocked chan<- struct{}) int {
 	// If this process adopts the job's orphans, which is what makes the tree complete, it has to reap them too. -1
@@ -147,15 +181,14 @@ func (j *Job) lendTerminal(blocked <-chan struct{}) {
 // moveTerminal passes the terminal from one process group to another, provided that the first group has it. It reports
 // whether the second group has the terminal afterwards.
 func (j *Job) moveTerminal(from, to int) bool {
-	fd := int(j.tty.Fd())
-	owner, err := unix.IoctlGetInt(fd, unix.TIOCGPGRP)
+	owner, err := j.foregroundGroup()
 	if err != nil {
 		return false
 	}
 	if owner == to {
 		return true
 	}
-	return owner == from && unix.IoctlSetPointerInt(fd, unix.TIOCSPGRP, to) == nil
+	return owner == from && unix.IoctlSetPointerInt(int(j.tty.Fd()), unix.TIOCSPGRP, to) == nil
 }
 
 // Close kills what is left of the group, waits for the command, and takes the terminal back.

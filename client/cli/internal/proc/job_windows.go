@@ -27,6 +27,12 @@ func (t *Tree) TerminateRoots() bool {
 // TerminateRest is like TerminateRoots.
 func (t *Tree) TerminateRest() bool { return t.TerminateRoots() }
 
+// HasUnterminated returns false, because TerminateRoots leaves no process.
+func (*Tree) HasUnterminated() bool { return false }
+
+// TerminatorBehindShells returns TerminateRest.
+func (t *Tree) TerminatorBehindShells() func() bool { return t.TerminateRest }
+
 // NoteParentDeath does nothing.
 func (*Tree) NoteParentDeath() {}
 
@@ -105,8 +111,11 @@ func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 	return j, nil
 }
 
-// Signal does nothing on Windows, where every program on a console is notified of Ctrl+C.
-func (*Job) Signal(os.Signal) {}
+// Forward does nothing on Windows, where every program on a console is notified of Ctrl+C.
+func (*Job) Forward(os.Signal) {}
+
+// HasTerminal returns false, because Ctrl+C reaches this process too.
+func (*Job) HasTerminal() bool { return false }
 
 // Close kills what is left of the job, and waits for the command.
 func (j *Job) Close() {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os/exec"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -15,9 +16,7 @@ func adoptOrphans() bool { return false }
 
 // listProcesses runs ps, because the kernel's interface differs between these systems and their releases.
 func listProcesses() (all []processInfo, _ error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
-	defer cancel()
-	out, err := exec.CommandContext(ctx, "/bin/ps", "-A", "-o", "pid,ppid,pgid,state,lstart").Output()
+	out, err := ps("-A", "-o", "pid,ppid,pgid,state,lstart")
 	for line := range strings.Lines(string(out)) {
 		var p processInfo
 		var state string
@@ -27,6 +26,18 @@ func listProcesses() (all []processInfo, _ error) {
 		}
 	}
 	return all, err
+}
+
+// programOf returns the program that a process runs, or "" if that is unknown.
+func programOf(id int) string {
+	out, _ := ps("-p", strconv.Itoa(id), "-o", "comm=")
+	return strings.TrimSpace(string(out))
+}
+
+func ps(args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second/2)
+	defer cancel()
+	return exec.CommandContext(ctx, "/bin/ps", args...).Output()
 }
 
 // hasEnv returns false, because these systems have no common way to read the environment of a process.

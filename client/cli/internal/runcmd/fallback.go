@@ -8,59 +8,85 @@ import (
 const (
 	// trialPeriod is how long a program must run with new variables before they count as working.
 	trialPeriod = time.Minute
-	// maxTrials is how often the program is started with the same new variables. The first failure may have had another
-	// cause, such as a port that was still in use.
+	// shortTrialPeriod is enough to prefer them to older ones, if an edit ends their trial.
+	shortTrialPeriod = 10 * time.Second
+	// maxTrials is how often the program is started with the same new variables in a row. The first failure may have had
+	// another cause, such as a port that was still in use.
 	maxTrials = 2
+
+	// The first retry waits for firstPause. Each waits at least pauseFactor times as long as a failed trial has taken,
+	// so that a program that fails slowly still serves most of the time.
+	firstPause  = 30 * time.Second
+	pauseFactor = 10
 )
 
 // fallback decides with which variables a program starts. Without it, a wrong value would stop the program on every
 // machine, and nothing would be left to apply the correction.
 //
-// A start with new variables is a trial. After maxTrials failed trials, the program gets the variables that last
-// worked, until the keys change again or an outage earns them one more trial. Any other failure is final.
+// A start with new variables is a trial. After maxTrials failed trials, the program gets each set of old variables in
+// turn, and a failure of the last one is final. While it runs with old ones, the new ones get a retry after growing
+// pauses, because their failure may have had a passing cause. From then on no failure is final until they have worked:
+// the retry has stopped a program that was serving.
 type fallback struct {
-	worked   []string // the program has first started with these, or has run with them for trialPeriod
-	wanted   []string // what the keys say
-	failures int      // of the trials of wanted
-	extended bool     // wanted has had its extra trial
+	wanted []string // what the keys say
+	// old has the variables to go back to, the newest first. The program has first started with the last ones, or has run
+	// with them for trialPeriod.
+	old [][]string
+
+	failures int           // of the starts since the keys have changed; it selects the variables of the next start
+	pause    time.Duration // before the next retry
+	retried  bool
 
 	running []string // of the latest start; nil before the first
-	onTrial bool     // the latest start was a trial, which is not over
+	onTrial bool     // a failure of the latest start may be due to its variables
 }
 
 func newFallback(variables []string) *fallback {
-	return &fallback{worked: variables, wanted: variables}
+	return &fallback{wanted: variables, old: [][]string{variables}}
 }
 
 // want records the latest variables of the keys. It reports whether they have changed.
 func (f *fallback) want(variables []string) bool {
-	if len(changedNames(f.wanted, variables)) == 0 {
+	if isEqual(f.wanted, variables) {
 		return false
 	}
 	f.wanted = variables
 	f.failures = 0
-	f.extended = false
+	f.pause = firstPause
+	f.retried = false
 	return true
 }
 
-// isActive reports whether the variables of the keys have been given up.
+// isActive reports whether old variables are in use.
 func (f *fallback) isActive() bool { return f.failures >= maxTrials }
+
+// alternatives returns the old variables that differ from the wanted ones.
+func (f *fallback) alternatives() [][]string {
+	return slices.DeleteFunc(slices.Clone(f.old), func(old []string) bool { return isEqual(old, f.wanted) })
+}
 
 // start returns the variables for the next start.
 func (f *fallback) start() []string {
-	f.onTrial = f.running != nil && !f.isActive()
+	f.onTrial = f.running != nil
 	f.running = f.wanted
 	if f.isActive() {
-		f.running = f.worked
+		f.running = f.alternatives()[f.failures-maxTrials]
 	}
 	return f.running
 }
 
-// ran records for how long the program has run since its latest start.
-func (f *fallback) ran(d time.Duration) {
-	if d >= trialPeriod {
-		f.worked = f.running
-		f.onTrial = false
+// ran records for how long the program has run since its latest start. isRestarted is set if it was still running.
+func (f *fallback) ran(d time.Duration, isRestarted bool) {
+	switch worked := f.old[len(f.old)-1]; {
+	case d >= trialPeriod:
+		f.old = [][]string{f.running}
+		f.onTrial = f.isActive()
+	case isRestarted && d >= shortTrialPeriod:
+		f.old = slices.CompactFunc([][]string{f.running, worked}, isEqual)
+	}
+
+	if !isRestarted && !f.isActive() {
+		f.pause = max(f.pause, pauseFactor*d)
 	}
 }
 
@@ -69,23 +95,26 @@ func (f *fallback) fail() bool {
 	if !f.onTrial {
 		return false
 	}
+
 	f.failures++
-	return !f.isActive() || len(f.withheld()) > 0
-}
-
-// extend allows one more trial of the variables that were given up, and reports whether it did. It does so only once
-// for each change, so that a node that keeps restarting does not keep interrupting the program.
-func (f *fallback) extend() bool {
-	if !f.isActive() || f.extended {
-		return false
+	if f.failures < maxTrials+len(f.alternatives()) {
+		return true
 	}
-	f.extended = true
-	f.failures--
-	return true
+	f.failures = maxTrials - 1
+	return f.retried
 }
 
-// withheld returns the names of the variables in which the keys differ from what last worked.
-func (f *fallback) withheld() []string { return changedNames(f.worked, f.wanted) }
+// retry gives the wanted variables one more trial, and doubles the pause before the next.
+func (f *fallback) retry() {
+	f.failures = maxTrials - 1
+	f.pause *= 2
+	f.retried = true
+}
+
+// withheld returns the names of the variables in which the keys differ from the latest start.
+func (f *fallback) withheld() []string { return changedNames(f.running, f.wanted) }
+
+func isEqual(a, b []string) bool { return len(changedNames(a, b)) == 0 }
 
 // isFailure reports whether a wrong variable may explain an exit status. It does not explain a death by SIGHUP, SIGINT,
 // SIGQUIT or SIGTERM, by which somebody has stopped the program on purpose.

@@ -8,7 +8,7 @@ import (
 
 // Each story is a list of events. A letter is the value that the next start must get, and =X a change of the keys.
 // fail and end are failures after which the program is started again, or not. +59s is how long it has run.
-// extend and keep are outages after which the new value gets another trial, or not.
+// +10s! is how long it has run before a restart. retry is the end of a pause, and ~30s the length of the next.
 func TestFallback(t *testing.T) {
 	for name, story := range map[string]string{
 		"the first start is no trial":     "a end",
@@ -21,9 +21,19 @@ func TestFallback(t *testing.T) {
 		"each change gets two trials":     "a =b b fail =c c fail c fail a",
 		"the same value is no change":     "a =b b fail b fail =b a",
 		"a return to the old value fails": "a =b b =a a fail a end",
-		"an outage earns one more trial":  "a =b b fail b fail a extend b fail a keep",
-		"and does so for each change":     "a =b b fail b fail a extend b =c c fail c fail a extend c",
-		"but not after an undo":           "a =b b fail b fail a =a keep",
+		"an edit ends a trial late":       "a =b b +10s! =c c fail c fail b fail a end",
+		"or early":                        "a =b b +9s! =c c fail c fail a end",
+		"a failed value is no fallback":   "a =b b +20s fail =c c fail c fail a",
+		"the latest such value counts":    "a =b b +10s! =c c +10s! =d d fail d fail c fail a",
+		"the same value is not repeated":  "a +10s! =b b fail b fail a end",
+		"a wrong return to the old value": "a =b b +10s! =a a fail a fail b end",
+		"a retry that works":              "a =b b fail b fail a +30s! retry b +60s end",
+		"the pause doubles":               "a =b b fail b fail a ~30s retry b fail a ~60s retry b fail a ~120s",
+		"and follows a slow failure":      "a =b b +1s fail b +5s fail a ~50s retry b +20s fail a +40s fail b fail a ~200s",
+		"and starts over at a change":     "a =b b fail b fail a retry b fail a =c c fail c fail a ~30s end",
+		"after a retry both alternate":    "a =b b fail b fail a +60s! retry b fail a fail b fail a +60s fail b ~60s",
+		"also with two old values":        "a =b b +10s! =c c fail c fail b retry c fail b fail a fail c",
+		"an old value that has worked":    "a =b b +10s! =c c fail c fail b fail a +60s! retry c fail a",
 	} {
 		f := newFallback([]string{"A=a"})
 		for i, event := range strings.Fields(story) {
@@ -32,12 +42,16 @@ func TestFallback(t *testing.T) {
 			case event[0] == '=':
 				f.want([]string{"A" + event})
 			case event[0] == '+':
-				d, _ := time.ParseDuration(event)
-				f.ran(d)
+				duration, isRestarted := strings.CutSuffix(event, "!")
+				d, _ := time.ParseDuration(duration)
+				f.ran(d, isRestarted)
+			case event[0] == '~':
+				d, _ := time.ParseDuration(event[1:])
+				ok = f.pause == d
 			case event == "fail", event == "end":
 				ok = f.fail() == (event == "fail")
-			case event == "extend", event == "keep":
-				ok = f.extend() == (event == "extend")
+			case event == "retry":
+				f.retry()
 			default:
 				ok = f.start()[0] == "A="+event
 			}

@@ -5,14 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/term"
 	"dht/client/internal/transient"
-	"dht/configs"
 	"dht/events"
 	"dht/events/util/chans"
 	"dht/events/util/sleep"
@@ -37,14 +35,11 @@ type prefixWatch struct {
 	ctx      context.Context // is done, with the cause, once any watch has ended
 	cancel   context.CancelCauseFunc
 	watchers sync.WaitGroup
-
-	// currentSince is when a watch last caught up, or nil if one has fallen behind or ended since.
-	currentSince atomic.Pointer[time.Time]
 }
 
 // watch connects and starts the watches. They begin with activity. The caller must close the result.
-func (r *runner) watch(ctx context.Context, a *app.App) (*prefixWatch, error) {
-	c, err := a.Client(ctx)
+func (r *runner) watch(ctx context.Context) (*prefixWatch, error) {
+	c, err := r.app.Client(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -63,29 +58,16 @@ func (r *runner) watch(ctx context.Context, a *app.App) (*prefixWatch, error) {
 		}
 
 		w.watchers.Go(func() {
-			for change, err := range changes {
+			for _, err := range changes {
 				if err != nil {
 					w.cancel(err)
 				}
-				w.noteMarker(change.Type)
 				chans.Signal(w.activity)
 			}
-			w.currentSince.Store(nil)
 			w.cancel(events.ErrUnreachable)
 		})
 	}
 	return w, nil
-}
-
-// noteMarker records the start or the end of an outage. It ignores other events.
-func (w *prefixWatch) noteMarker(event events.EventType) {
-	switch event {
-	case events.EventBehind:
-		w.currentSince.Store(nil)
-	case events.EventCurrent:
-		now := time.Now()
-		w.currentSince.Store(&now)
-	}
 }
 
 func (w *prefixWatch) close() {
@@ -109,19 +91,15 @@ func awaitQuiet(ctx context.Context, activity <-chan struct{}, deadline time.Tim
 // follower reads the variables again whenever they may have changed.
 type follower struct {
 	*runner
-	app     *app.App
-	config  *configs.Config             // nil if the cluster file is unusable
-	updates chan environment            // holds the latest one that the supervisor has not seen
-	latest  atomic.Pointer[prefixWatch] // is set before the first update, and may be closed
+	updates chan environment // holds the latest one that the supervisor has not seen
 
 	warned error // why the program keeps its variables, as last reported; nil after a successful read
 }
 
 // run follows the keys until ctx is done. It closes w, and replaces it whenever it ends.
 func (f *follower) run(ctx context.Context, w *prefixWatch) {
-	for err := error(nil); ; w, err = f.watch(ctx, f.app) {
+	for err := error(nil); ; w, err = f.watch(ctx) {
 		if err == nil {
-			f.latest.Store(w)
 			err = f.follow(w)
 			w.close()
 		}

@@ -1,7 +1,6 @@
 package runcmd
 
 import (
-	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -31,6 +30,7 @@ func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		old := []string{"PASSWORD=old", "PORT=1"}
 		f := fallenBack(old, []string{"PASSWORD=new", "PORT=1"})
+		f.pause = 3 * time.Hour
 
 		var stderr strings.Builder
 		exit := make(chan int)
@@ -40,7 +40,6 @@ func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
 			argv:     []string{"blog"},
 			signals:  &signals{},
 			updates:  updates,
-			outages:  func(context.Context, time.Time) bool { return false },
 			fallback: f,
 			job:      &proc.Job{Exited: exit},
 		}
@@ -55,6 +54,33 @@ func TestSupervisor_RemindsOfOldVariables(t *testing.T) {
 		reminders := strings.Count(stderr.String(), "blog runs with the old values of PASSWORD, secrets included")
 		if why != exited || reminders != 3 || !strings.HasSuffix(stderr.String(), "has the values of its keys again\n") {
 			t.Errorf("got outcome %d and %d reminders, want an exit and 3:\n%s", why, reminders, &stderr)
+		}
+	})
+}
+
+// The new variables are tried again after the pause and its jitter, when the warning has said so.
+func TestSupervisor_Retries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var stderr strings.Builder
+		s := &supervisor{
+			app:      &app.App{Err: term.New(&stderr)},
+			argv:     []string{"blog"},
+			signals:  &signals{},
+			fallback: fallenBack([]string{"PASSWORD=old"}, []string{"PASSWORD=new"}),
+			job:      &proc.Job{},
+		}
+
+		began := time.Now()
+		why, _ := s.wait()
+		pause := time.Since(began)
+		if why != changed || pause < 30*time.Second || pause > 36*time.Second {
+			t.Errorf("got outcome %d after %v, want a restart after 30s to 36s", why, pause)
+		}
+		if want := "the next try is in " + pause.Round(time.Second).String(); !strings.Contains(stderr.String(), want) {
+			t.Errorf("the messages lack %q:\n%s", want, &stderr)
+		}
+		if got := s.fallback.start()[0]; got != "PASSWORD=new" {
+			t.Errorf("the next start gets %s", got)
 		}
 	})
 }
