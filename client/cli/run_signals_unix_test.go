@@ -81,7 +81,7 @@ func TestRun_CtrlCEndsARestartedProgram(t *testing.T) {
 	s.typeKeys("\n")
 	s.expect("serving 2")
 	s.typeKeys("\x03")
-	s.expect("has used the terminal", "is not started again")
+	s.expect("is not started again", "has used the terminal")
 	_ = s.cmd.Wait()
 	if s.cmd.ProcessState.ExitCode() != 1 {
 		t.Errorf("got %v, want the exit status 1", s.cmd.ProcessState)

@@ -58,6 +58,8 @@ type Job struct {
 	tty     *os.File // the controlling terminal, or nil
 	closed  chan struct{}
 	running sync.WaitGroup
+
+	hasHungUp bool // Forward has passed on the end of the terminal, so a further SIGHUP is a reload
 }
 
 // StartJob starts cmd. tree is from [NewTree], and cmd's environment has its marker. The caller must close the job.
@@ -94,8 +96,10 @@ func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 // Forward passes on a signal that this process has received. One that asks a server to reload goes to the command alone,
 // because it would kill the server's workers. SIGHUP may also mean that the terminal has closed, which concerns all.
 func (j *Job) Forward(sig os.Signal) {
-	isReload := sig == syscall.SIGUSR1 || sig == syscall.SIGUSR2 || (sig == syscall.SIGHUP && !j.hasLostTerminal())
-	if isReload {
+	isHangUp := sig == syscall.SIGHUP && !j.hasHungUp && j.hasLostTerminal()
+	j.hasHungUp = j.hasHungUp || isHangUp
+
+	if sig == syscall.SIGUSR1 || sig == syscall.SIGUSR2 || (sig == syscall.SIGHUP && !isHangUp) {
 		_ = syscall.Kill(int(j.Group), sig.(syscall.Signal))
 		return
 	}
