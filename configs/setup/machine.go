@@ -34,7 +34,7 @@ func Addresses() []netip.Addr { return addresses(rankVPN) }
 // addresses returns this machine's addresses of at least the given [rank], the best first.
 func addresses(minRank int) []netip.Addr {
 	interfaces, _ := net.Interfaces() // Android denies this
-	return addressesOf(interfaces, defaultSource(), minRank)
+	return addressesOf(interfaces, DefaultSource(), minRank)
 }
 
 // addressesOf is [addresses] for some interfaces. routed is the source address of the default route, or invalid.
@@ -62,14 +62,17 @@ func addressesOf(interfaces []net.Interface, routed netip.Addr, minRank int) (li
 	return list
 }
 
-// defaultSource returns the source address of the default route, if there is one. It prefers IPv4.
-func defaultSource() netip.Addr {
+// DefaultSource returns the source address of the default route, if there is one. It prefers IPv4.
+func DefaultSource() netip.Addr {
 	// Both destinations are reserved for examples, so only the default route should lead to them.
 	if ip := sourceFor(new(net.Dialer), netip.MustParseAddr("203.0.113.1")); ip.IsValid() {
 		return ip
 	}
 	return stableSource(netip.MustParseAddr("2001:db8::1"))
 }
+
+// SourceFor returns the address from which this machine would send to dst, if there is a route.
+func SourceFor(dst netip.Addr) netip.Addr { return sourceFor(new(net.Dialer), dst) }
 
 // sourceFor returns the address from which d would send to dst, if there is a route. Connecting a UDP socket only
 // consults the routing table, and sends nothing.

@@ -23,9 +23,9 @@
 // A leaf sends a heartbeat every ten seconds. The other nodes reply with their own, so its radio wakes once per
 // interval. It subscribes only to the heartbeats of other leaves, and opens TCP connections on demand. For 30 s after a
 // change of the map it runs at the normal rate. If its hub dies, it dials another within half a second, or within 20 s
-// if the hub only stops answering. While it reaches none, it tries for 3 s plus ten round trips in every 10 s. When its
-// connection closes, its subscriptions disappear from all NATS servers, and each node counts it as down by its own next
-// heartbeat.
+// if the hub only stops answering, and sooner if a request is late. While it reaches none, it tries for 3 s plus ten
+// round trips in every 10 s. When its connection closes, its subscriptions disappear from all NATS servers, and each
+// node counts it as down by its own next heartbeat.
 //
 // A long message can silence a connection for many seconds. So a leaf keeps its connection while its own upload
 // explains the silence, or while a node confirms over TCP that its heartbeats arrive. Embedded servers drop a silent

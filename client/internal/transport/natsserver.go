@@ -174,6 +174,17 @@ type serverLink struct {
 	estimate   link.Estimate
 	created    time.Time
 	lastActive atomic.Int64 // when bytes last moved, in nanoseconds since created; known only with [Pings]
+	onLate     func()       // see [OnLate]; may be nil
+}
+
+// OnLate returns an option for [DialNATS] that has f called when a request is late. f must not block.
+func OnLate(f func()) nats.Option {
+	return func(o *nats.Options) error {
+		if d, ours := o.CustomDialer.(*idleDialer); ours {
+			d.onLate = f
+		}
+		return nil
+	}
 }
 
 // serverLinkOf returns the state that the dialer of conn keeps, or else a new one.
@@ -227,6 +238,10 @@ func (p *serverPinger) ping() <-chan struct{} {
 	p.answered = make(chan struct{})
 	p.sent = time.Now()
 	chans.Signal(p.recheck)
+	if p.onLate != nil {
+		p.onLate()
+	}
+
 	p.background.Go(func() {
 		ctx, cancel := context.WithTimeout(p.ctx, link.MaxWait)
 		defer cancel()

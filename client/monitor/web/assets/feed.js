@@ -16,7 +16,7 @@ export function follow(url, on) {
     clearTimeout(retry)
     if (document.hidden) return on.paused()
 
-    lastEventAt = performance.now()
+    lastEventAt = Date.now()
     source = new EventSource(last ? `${url}?after=${last}` : url)
     source.onopen = () => {
       wait = FIRST_WAIT
@@ -25,7 +25,7 @@ export function follow(url, on) {
     source.onerror = fail
     for (const type of ['status', 'line', 'lost']) {
       source.addEventListener(type, event => {
-        lastEventAt = performance.now()
+        lastEventAt = Date.now()
         last = event.lastEventId
         on[type](JSON.parse(event.data))
       })
@@ -46,9 +46,13 @@ export function follow(url, on) {
   }
 
   const alive = () => source && source.readyState !== EventSource.CLOSED
-  setInterval(() => alive() && performance.now() - lastEventAt > DEAD_AFTER && fail(), 1000)
+  // Unlike performance.now, Date.now counts the time for which the machine has slept.
+  setInterval(() => alive() && Date.now() - lastEventAt > DEAD_AFTER && fail(), 1000)
   const reconnect = () => alive() || open()
   document.addEventListener('visibilitychange', () => (document.hidden ? pause() : reconnect()))
-  addEventListener('online', reconnect)
+  addEventListener('online', () => {
+    source?.close() // it may use an address that is gone
+    open()
+  })
   open()
 }
