@@ -22,7 +22,8 @@ func damageFindings(reports []NodeReport, change *Progress) (list []Finding) {
 		case canRefill(c, all):
 			f.Advice = "stop " + c.Name + ", and check its data directory with dht fsck; " + RefillAdvice
 		case c.Copies > 1:
-			f.Advice = "the other copies are incomplete too, so stop all damaged nodes, and run dht fsck --repair on each; " +
+			f.Advice = "the other copies are incomplete too, so stop all damaged nodes, " +
+				"and run dht fsck --repair on each; " +
 				"save dht dump --data DIR of each before you start one, because keys may go back to older values"
 		default:
 			f.Advice = "stop " + c.Name + ", run dht fsck --repair on its machine, and start it; " +

@@ -69,7 +69,8 @@ func TestPace(t *testing.T) {
 		},
 		"a node cannot hand over": {
 			{0, reported(84, events.Info{}), "84 of 200 keys are still to move, 8.4 kB", "██░░"},
-			{time.Minute, reported(0, events.Info{Damaged: true}), "waiting for mac, whose data is damaged (run dht doctor)", ""},
+			{time.Minute, reported(0, events.Info{Damaged: true}),
+				"waiting for mac, whose data is damaged (run dht doctor)", ""},
 			{time.Hour, reported(0, events.Info{UnreadySubcode: events.SubcodeDataMissing}),
 				"waiting for mac, whose data is missing (run dht doctor)", ""},
 			{time.Hour, reported(0, events.Info{Health: events.HealthBadDisk}),

@@ -93,8 +93,9 @@ func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 	return j, nil
 }
 
-// Forward passes on a signal that this process has received. One that asks a server to reload goes to the command alone,
-// because it would kill the server's workers. SIGHUP may also mean that the terminal has closed, which concerns all.
+// Forward passes on a signal that this process has received. One that asks a server to reload goes to the command
+// alone, because it would kill the server's workers. SIGHUP may also mean that the terminal has closed, which concerns
+// all.
 func (j *Job) Forward(sig os.Signal) {
 	isHangUp := sig == syscall.SIGHUP && !j.hasHungUp && j.hasLostTerminal()
 	j.hasHungUp = j.hasHungUp || isHangUp

@@ -10,8 +10,8 @@ const (
 	trialPeriod = time.Minute
 	// shortTrialPeriod is enough to prefer them to older ones, if an edit ends their trial.
 	shortTrialPeriod = 10 * time.Second
-	// maxTrials is how often the program is started with the same new variables in a row. The first failure may have had
-	// another cause, such as a port that was still in use.
+	// maxTrials is how often the program is started with the same new variables in a row. The first failure may have
+	// had another cause, such as a port that was still in use.
 	maxTrials = 2
 
 	// The first retry waits for firstPause. Each waits at least pauseFactor times as long as a failed trial has taken,
@@ -29,8 +29,8 @@ const (
 // the retry has stopped a program that was serving.
 type fallback struct {
 	wanted []string // what the keys say
-	// old has the variables to go back to, the newest first. The program has first started with the last ones, or has run
-	// with them for trialPeriod.
+	// old has the variables to go back to, the newest first. The program has first started with the last ones, or has
+	// run with them for trialPeriod.
 	old [][]string
 
 	failures int           // of the starts since the keys have changed; it selects the variables of the next start

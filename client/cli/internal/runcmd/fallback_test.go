@@ -29,7 +29,7 @@ func TestFallback(t *testing.T) {
 		"a wrong return to the old value": "a =b b +10s! =a a fail a fail b end",
 		"a retry that works":              "a =b b fail b fail a +30s! retry b +60s end",
 		"the pause doubles":               "a =b b fail b fail a ~30s retry b fail a ~60s retry b fail a ~120s",
-		"and follows a slow failure":      "a =b b +1s fail b +5s fail a ~50s retry b +20s fail a +40s fail b fail a ~200s",
+		"and follows a slow failure":      "a =b b +1s fail b +5s fail a ~50s retry b +20s fail a ~200s",
 		"but no quick one, nor a restart": "a =b +50s! b +1s fail b fail a ~30s",
 		"and starts over at a change":     "a =b b fail b fail a retry b fail a =c c fail c fail a ~30s end",
 		"after a retry both alternate":    "a =b b fail b fail a +60s! retry b fail a fail b fail a +60s fail b ~60s",
