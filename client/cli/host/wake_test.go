@@ -177,6 +177,30 @@ func TestHubSupervisor_DialsAfterAWake(t *testing.T) {
 	}
 }
 
+// A check that spans a wake must not drop the new connection. The next one may.
+func TestHubSupervisor_SparesTheConnectionOfAWake(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &recordingBroker{joined: []string{serverName("b")}}
+		s := &hubSupervisor{
+			node:      lonelyNode(t, events.LeafInterval),
+			log:       slog.New(slog.DiscardHandler),
+			broker:    b,
+			hubs:      func() []string { return nil },
+			peerNames: func() []string { return nil },
+		}
+
+		beatAt := time.Now()
+		time.Sleep(time.Second)
+		_ = s.rejoin()
+		for _, want := range []int{1, 2} {
+			s.check(beatAt, 0, false)
+			if got := strings.Count(fmt.Sprint(b.calls), "rejoin"); got != want {
+				t.Errorf("calls = %v, want %d rejoins", b.calls, want)
+			}
+		}
+	})
+}
+
 // The heartbeat from before an early check must not count for it.
 func TestNode_HeardWithin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
