@@ -3,6 +3,7 @@
 const FIRST_WAIT = 500 // milliseconds, doubled with each failure
 const MAX_WAIT = 4000
 const DEAD_AFTER = 5000 // milliseconds without an event after which the connection is dead; a status arrives every second
+const FIRST_RETRY_DEAD_AFTER = 2000 // just after a wake, the retry may leave from an address that is about to change
 
 // follow calls on.status, on.line and on.lost with each event. It calls on.live when the connection opens, and on.dead
 // when it is lost.
@@ -46,8 +47,10 @@ export function follow(url, on) {
   }
 
   const alive = () => source && source.readyState !== EventSource.CLOSED
+  const isFirstRetry = () => source.readyState === EventSource.CONNECTING && wait === 2 * FIRST_WAIT
   // Unlike performance.now, Date.now counts the time for which the machine has slept.
-  setInterval(() => alive() && Date.now() - lastEventAt > DEAD_AFTER && fail(), 1000)
+  const isDead = () => Date.now() - lastEventAt > (isFirstRetry() ? FIRST_RETRY_DEAD_AFTER : DEAD_AFTER)
+  setInterval(() => alive() && isDead() && fail(), 1000)
   const reconnect = () => alive() || open()
   document.addEventListener('visibilitychange', () => (document.hidden ? pause() : reconnect()))
   addEventListener('online', () => {
