@@ -73,8 +73,14 @@ func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 		defer signal.Ignore(syscall.SIGTTOU)
 	}
 
+	// Open the terminal first. If it closed just after the start, its SIGHUP would otherwise be taken for a reload.
+	tty, _ := os.Open("/dev/tty") // nil if there is none
+
 	cmd.SysProcAttr = newProcessGroup()
 	if err := cmd.Start(); err != nil {
+		if tty != nil {
+			_ = tty.Close()
+		}
 		return nil, err
 	}
 
@@ -83,7 +89,7 @@ func StartJob(cmd *exec.Cmd, tree *Tree) (*Job, error) {
 	j := &Job{Group: tree.Group, Tree: tree, Exited: exited, cmd: cmd, closed: make(chan struct{})}
 
 	blocked := make(chan struct{}, 1)
-	if tty, err := os.Open("/dev/tty"); err == nil {
+	if tty != nil {
 		j.tty = tty
 		signal.Ignore(syscall.SIGTTOU) // or taking the terminal back would stop this process
 		j.running.Go(func() { j.lendTerminal(blocked) })
