@@ -21,11 +21,37 @@ type Summary struct {
 // KeyFilter is a Bloom filter of keys, with one hash function. The zero KeyFilter is empty.
 type KeyFilter []byte
 
+// minFilter is the size of a filter for a few thousand keys.
+const minFilter = 32 << 10
+
+// NewKeyFilter returns an empty filter with few false positives for n keys. Its size is a power of two, and at most
+// [MaxPage].
+func NewKeyFilter(n int) KeyFilter {
+	const bytesPerKey = 4
+	size := minFilter
+	for size < n*bytesPerKey && size < MaxPage {
+		size *= 2
+	}
+	return make(KeyFilter, size)
+}
+
+// Shrunk returns a filter with the keys of f, which must be from [NewKeyFilter], and about maxBytes at most.
+func (f KeyFilter) Shrunk(maxBytes int) KeyFilter {
+	// A key's index is a remainder, so the index in a filter of half the size is the same in either half.
+	for len(f) > max(maxBytes, minFilter) {
+		half := make(KeyFilter, len(f)/2)
+		for i := range half {
+			half[i] = f[i] | f[i+len(half)]
+		}
+		f = half
+	}
+	return f
+}
+
 // Add adds a key. A zero filter first gets a default size.
 func (f *KeyFilter) Add(key []byte) {
-	const size = 32 << 10
 	if len(*f) == 0 {
-		*f = make(KeyFilter, size)
+		*f = NewKeyFilter(0)
 	}
 	i, mask := f.locate(key)
 	(*f)[i] |= mask

@@ -132,10 +132,12 @@ func (s *recentScan) canContinue(t *tail) bool {
 
 // noteChanged adds the keys of lines to the query's filter of changed keys. For those keys the nodes also send older
 // lines, which only show what a change has replaced; see [history.Summary].
-func (s *recentScan) noteChanged(lines []history.Line) {
+func (s *recentScan) noteChanged(lines []history.Line) { addChanged(&s.query.Summary.Changed, lines) }
+
+func addChanged(filter *history.KeyFilter, lines []history.Line) {
 	for i := range lines {
 		if !isUndated(&lines[i]) { // an undated line precedes the scanned period, and so is no change
-			s.query.Summary.Changed.Add(lines[i].Key)
+			filter.Add(lines[i].Key)
 		}
 	}
 }
@@ -155,8 +157,7 @@ func (s *recentScan) withBaselines(effort int64) *tails {
 
 	// A node may have removed busy keys from its older history, which is called a cut. Those keys need a later
 	// baseline, from the point after which the node's history has all keys.
-	q := s.query
-	q.Baseline = true
+	q := s.baselineQuery()
 	hasCuts := func(t *tail) bool { return len(t.cuts) > 0 }
 	extended.step(hasCuts, func(t *tail) { t.readCutBaseline(q, effort*scanBytes, s.budget.baselineFilter()) })
 
@@ -165,6 +166,26 @@ func (s *recentScan) withBaselines(effort int64) *tails {
 	for extended.step(wanted, func(t *tail) { t.readPage(q) }) {
 	}
 	return extended
+}
+
+// baselineQuery returns the query for the baseline of the changed keys. A baseline may have all keys of a node, and each
+// false positive of the filter costs a line. So it gets a filter that suits the number of changes.
+func (s *recentScan) baselineQuery() history.Query {
+	q := s.query
+	q.Baseline = true
+	if len(q.Summary.Changed) == 0 {
+		return q
+	}
+
+	longest := 0
+	for _, t := range s.all {
+		longest = max(longest, len(t.lines))
+	}
+	q.Summary = &history.Summary{Expiring: q.Summary.Expiring, Changed: history.NewKeyFilter(longest)}
+	for _, t := range s.all {
+		addChanged(&q.Summary.Changed, t.lines)
+	}
+	return q
 }
 
 // horizon returns the interval back to which all nodes have been read, or zero if they have been read to the start of

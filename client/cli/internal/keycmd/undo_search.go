@@ -3,7 +3,9 @@ package keycmd
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -93,38 +95,94 @@ func isRemainder(other, op client.Operation) bool {
 // choose lists the likely mistakes, and on a terminal asks for one. It returns nil if none was chosen.
 func (f *undoFlags) choose(ctx context.Context, a *app.App, c *client.Client,
 	o client.RecentOptions) (*client.Operation, error) {
+	// Unless --since asks for more, the first list may end at a recent mistake.
+	listedBackTo := time.Now()
+	if o.Since.IsZero() {
+		found, err := searchBriefly(ctx, a, c, o)
+		if err != nil {
+			return nil, err
+		}
+		if op, err := f.offer(ctx, a, c, o, found); !errors.Is(err, errLookFurther) {
+			return op, err
+		}
+		listedBackTo = found.Since
+	}
+
 	search, err := c.SearchMistakes(ctx, o)
 	if err != nil {
 		return nil, err
 	}
-
-	// Each round searches further back, prints the list and asks. hurry lets the first round stop at a recent mistake,
-	// unless --since asks for more. A further round begins when the user answers "m".
-	for hurry := o.Since.IsZero(); ; hurry = false {
+	for {
 		start := time.Now()
 		err := searchUntil(a, search, func() bool {
-			return hasEnough(search.RecentChanges, hurry, start, time.Since(start))
+			return search.Since.Before(listedBackTo) && hasEnough(search.RecentChanges, false, start, time.Since(start))
 		})
 		if err != nil {
 			return nil, err
 		}
-
-		f.print(a, search.Mistakes)
-		noteUnchecked(a, search.Mistakes, func(op client.Operation) events.Author { return op.Author })
-		f.noteReach(a, search, o.Since)
-		if len(search.Mistakes) == 0 || !a.CanPrompt() || !a.Out.Live() {
-			return nil, a.Out.Err()
-		}
-
-		op, err := askForOperation(ctx, a, search.Mistakes, !search.Done)
-		if op != nil || err != nil {
+		if op, err := f.offer(ctx, a, c, o, search); !errors.Is(err, errLookFurther) {
 			return op, err
 		}
 	}
 }
 
-// askForOperation returns the operation that the user chooses, or nil if the user wants to look further back.
-// hasMore says whether that is possible.
+// searchBriefly is a search that ends after maxSpent, once it has found a recent mistake. The result cannot be
+// continued.
+func searchBriefly(ctx context.Context, a *app.App, c *client.Client,
+	o client.RecentOptions) (*client.MistakeSearch, error) {
+	start := time.Now()
+	searchCtx, abandon := context.WithCancel(ctx)
+	defer abandon()
+	search, err := c.SearchMistakes(searchCtx, o)
+	if err != nil {
+		return nil, err
+	}
+
+	// One stretch can take longer than maxSpent. The timer then abandons it, and the result is the list before it.
+	var previous client.MistakeSearch
+	timer := time.AfterFunc(math.MaxInt64, abandon)
+	defer timer.Stop()
+	err = searchUntil(a, search, func() bool {
+		timer.Stop()
+		if hasEnough(search.RecentChanges, true, start, maxSpent) {
+			previous = *search
+			timer.Reset(maxSpent - time.Since(start))
+		}
+		return hasEnough(search.RecentChanges, true, start, time.Since(start))
+	})
+	if err != nil && ctx.Err() == nil {
+		return &previous, nil
+	}
+	return search, err
+}
+
+// errLookFurther means that the user has asked for a list that goes further back.
+var errLookFurther = errors.New("look further back")
+
+// offer prints the list of a search, and on a terminal asks for an operation. It returns nil if it cannot ask.
+func (f *undoFlags) offer(ctx context.Context, a *app.App, c *client.Client, o client.RecentOptions,
+	search *client.MistakeSearch) (*client.Operation, error) {
+	list := search.Mistakes
+	if !search.Done { // only an unlikely mistake can lack its ID here; see hasEnough
+		list = slices.DeleteFunc(slices.Clone(list), lacksID)
+	}
+
+	f.print(a, list)
+	noteUnchecked(a, list, func(op client.Operation) events.Author { return op.Author })
+	f.noteReach(a, search, o.Since)
+	if len(list) == 0 || !a.CanPrompt() || !a.Out.Live() {
+		return nil, a.Out.Err()
+	}
+
+	op, err := askForOperation(ctx, a, list, !search.Done)
+	if op != nil && isCutOff(*op) && !search.Done { // read it to its start, or the undo would revert only a part
+		return f.find(ctx, a, c, o, op.ID)
+	}
+	return op, err
+}
+
+// askForOperation returns the operation that the user chooses. If hasMore is set, the user may cause errLookFurther
+// instead.
 func askForOperation(ctx context.Context, a *app.App, ops []client.Operation, hasMore bool) (*client.Operation, error) {
 	choices := "1"
 	if len(ops) > 1 {
@@ -143,7 +201,7 @@ func askForOperation(ctx context.Context, a *app.App, ops []client.Operation, ha
 		case 1 <= n && n <= len(ops):
 			return &ops[n-1], nil
 		case answer == "m" && hasMore:
-			return nil, nil
+			return nil, errLookFurther
 		case answer == "", answer == "n", answer == "q":
 			return nil, fmt.Errorf("%w: nothing was undone", events.ErrRefused)
 		}
@@ -164,38 +222,43 @@ func searchUntil(a *app.App, search *client.MistakeSearch, enough func() bool) e
 	}
 }
 
-// minSearch is how long a search goes on even if it has found enough, since older mistakes of other authors may still
-// get on the list.
-const minSearch = 2 * time.Second
+const (
+	// minSearch is how long a search goes on even if it has found enough, since older mistakes of other authors may
+	// still get on the list.
+	minSearch = 2 * time.Second
+	// maxSpent is how long it goes on at most if it has found a recent mistake, whose author is probably waiting.
+	maxSpent = 3500 * time.Millisecond
+)
 
 // hasEnough reports whether a search that has taken the time spent may stop. There are two reasons to stop:
 //
 //   - the list is full of likely mistakes (list.More), and minSearch has passed;
 //   - hurry is set, and the list has a recent mistake; see [foundAllFresh].
 //
-// In both cases the search must also have reached the start of each likely mistake, or an undo would revert only a part
-// of it.
+// In both cases it must also know the ID of each likely mistake.
 func hasEnough(list client.RecentChanges, hurry bool, now time.Time, spent time.Duration) bool {
 	full := list.More && spent > minSearch
 	found := hurry && foundAllFresh(list, now, spent)
-	return (full || found) && !slices.ContainsFunc(list.Mistakes, isCutOff)
+	mustGoOn := slices.ContainsFunc(list.Mistakes, func(op client.Operation) bool { return op.Likely && lacksID(op) })
+	return (full || found) && !mustGoOn
 }
 
 // foundAllFresh reports whether a search has found a likely mistake of the last 15 minutes, and has looked long enough
 // for further ones. list.Since is how far back it has come.
 func foundAllFresh(list client.RecentChanges, now time.Time, spent time.Duration) bool {
-	const (
-		fresh    = 15 * time.Minute
-		maxSpent = 10 * time.Second
-	)
+	const fresh = 15 * time.Minute
 	found := slices.ContainsFunc(list.Mistakes, func(op client.Operation) bool {
 		return op.Likely && now.Sub(op.End) < fresh
 	})
 	sawAllFresh := now.Sub(list.Since) > fresh && spent > minSearch
-	return found && (sawAllFresh || spent > maxSpent)
+	return found && (sawAllFresh || spent >= maxSpent)
 }
 
-// isCutOff reports whether a likely mistake may have begun before the history that was read.
+// isCutOff reports whether an operation may have begun before the history that was read.
 func isCutOff(op client.Operation) bool {
-	return op.Likely && slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Partial })
+	return slices.ContainsFunc(op.Bursts, func(b client.Burst) bool { return b.Partial })
 }
+
+// lacksID reports whether the ID of an operation may change as the search goes on, because it depends on all keys. That
+// of a command does not, so a large load is read whole only if the user chooses it.
+func lacksID(op client.Operation) bool { return isCutOff(op) && op.Author.Command() == "" }
