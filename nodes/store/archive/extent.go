@@ -239,7 +239,7 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 	// those keys, skip that part.
 	known := e.digest()
 	unreadEnd := end.Offset
-	if !known.mayMatch(q) {
+	if known != nil && !known.mayMatch(q) {
 		unreadEnd = min(unreadEnd, known.from)
 	}
 
@@ -274,9 +274,9 @@ func (e *extent) scanBackward(start, end place, q *history.Query, visit visitor)
 }
 
 // extend adds the line in [start, end) to d, if it directly precedes the stretch that d covers. A new digest begins at
-// endOfSegment, so a scan from there adds its first line. key is nil for a line without one.
+// endOfSegment, so a scan from there adds its first line. key is nil for a line without one. d may be nil.
 func (d *digest) extend(start, end int64, key []byte) {
-	if end == d.from {
+	if d != nil && end == d.from {
 		d.from = start
 		if key != nil {
 			d.add(key)
@@ -284,11 +284,11 @@ func (d *digest) extend(start, end int64, key []byte) {
 	}
 }
 
-// digest returns the filter of keys that earlier scans have built for the extent's segment. For a current segment it
-// returns a new filter that is not kept, because a merge may replace the segment.
+// digest returns the filter of keys that earlier scans have built for the extent's segment. A current segment has none,
+// because a merge may replace it.
 func (e *extent) digest() *digest {
 	if e.owner.digests == nil {
-		return newDigest(0)
+		return nil
 	}
 	n := e.segments.First
 	if e.owner.digests[n] == nil {
@@ -352,6 +352,7 @@ func scanLinesBackward(f io.ReaderAt, start, end int64, each func(off int64, raw
 	const minRead = 128 << 10
 
 	var block []byte // the bytes from offset end on that have been read, but not yet passed to each
+	var starts []int // the offsets in block at which lines begin
 	for end > start {
 		// Put the preceding bytes in front. Reads grow for a very long line, so that it is not moved too often.
 		carried := len(block)
@@ -364,18 +365,27 @@ func scanLinesBackward(f io.ReaderAt, start, end int64, each func(off int64, raw
 			return fmt.Errorf("read %d bytes of history at %d: %w", size, end, err)
 		}
 
-		newline := bytes.LastIndexByte(block, '\n')
-		for newline >= 0 {
-			previous := bytes.LastIndexByte(block[:newline], '\n')
-			if previous < 0 && end > start {
-				break // the line may begin in the preceding block
+		// Search forward, because bytes.LastIndexByte is several times slower than bytes.IndexByte.
+		starts = starts[:0]
+		if end == start { // otherwise the first line may begin in the preceding block
+			starts = append(starts, 0)
+		}
+		for at := 0; ; {
+			length := bytes.IndexByte(block[at:], '\n')
+			if length < 0 {
+				break
 			}
-			if err := each(end+int64(previous+1), block[previous+1:newline:newline]); err != nil {
+			at += length + 1
+			starts = append(starts, at)
+		}
+
+		for i := len(starts) - 1; i > 0; i-- {
+			newline := starts[i] - 1
+			if err := each(end+int64(starts[i-1]), block[starts[i-1]:newline:newline]); err != nil {
 				return err
 			}
-			newline = previous
 		}
-		block = block[:newline+1]
+		block = block[:bytes.IndexByte(block, '\n')+1]
 	}
 	return nil
 }
