@@ -2,82 +2,26 @@ package client
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"slices"
-	"time"
-	"unicode/utf8"
 
-	"dht/client/internal/importer"
 	"dht/events"
 	"dht/events/quorum"
+	"dht/events/util/chans"
 	"dht/nodes/placement"
 )
-
-// Item is a key with its value and metadata. [Client.Dump] and [Read] yield items, and [Client.LoadItems] and
-// [Client.PutMany] store them, ignoring Version and Node. Its JSON encoding is one line of a dump.
-type Item struct {
-	Key     []byte
-	Value   []byte
-	Version events.Version
-	Expires int64 // expiry time in Unix milliseconds; 0 means never
-	Node    string
-
-	ttl time.Duration // set if the file gave a TTL; Expires is then based on the local clock
-}
-
-// itemJSON is the JSON form of an Item.
-type itemJSON struct {
-	Key     *string        `json:"key,omitempty"`
-	Key64   []byte         `json:"key64,omitempty"`
-	Value   *string        `json:"value,omitempty"`
-	Value64 []byte         `json:"value64,omitempty"`
-	Expires int64          `json:"expires,omitempty"`
-	Version events.Version `json:"version,omitzero"`
-	Node    string         `json:"node,omitempty"`
-}
-
-// MarshalJSON encodes the item as one line of a dump. A key or value that is not valid UTF-8 is written in base64, in
-// the field key64 or value64.
-func (i Item) MarshalJSON() ([]byte, error) { return json.Marshal(i.toJSON()) }
-
-func (i Item) toJSON() itemJSON {
-	out := itemJSON{Expires: i.Expires, Version: i.Version, Node: i.Node}
-	out.Key, out.Key64 = textOrBytes(i.Key)
-	out.Value, out.Value64 = textOrBytes(i.Value)
-	return out
-}
-
-func textOrBytes(b []byte) (*string, []byte) {
-	if !utf8.Valid(b) {
-		return nil, b
-	}
-	text := string(b)
-	return &text, nil
-}
-
-// UnmarshalJSON decodes one line of a dump. It rejects unknown and duplicate fields.
-func (i *Item) UnmarshalJSON(b []byte) error {
-	item, err := importer.ParseItem(b)
-	if item != nil {
-		*i = importedItem(item)
-	}
-	return err
-}
-
-func importedItem(i *importer.Item) Item {
-	return Item{Key: i.Key, Value: i.Value, Version: i.Version, Expires: i.Expires, Node: i.Node, ttl: i.TTL}
-}
 
 // A dump lists the keys first, and then fetches their values in batches, each from one node that has listed them. That
 // is cheaper than a regular get, which consults the owners of each key. A regular get is still used where one node's
 // answer may not be the current value:
 //
-//   - In a dump of a cluster with several copies: if too few owners agree on the version; see dumpPage.
+//   - In a dump of a cluster with several copies: if too few owners agree on the version; see planPage.
 //   - In a dump of any other cluster: if the answer shows that another node may have a newer record; see mayBeOutdated.
 //   - In any dump: if a transaction locks the key.
+//
+// The listing, the fetching and the caller's loop run concurrently, each a step ahead of the next.
 
 // Dump yields every key with prefix once, with the value that a get would return. If node is not empty, it yields
 // everything that this node stores instead, including keys that it does not own.
@@ -85,45 +29,78 @@ func importedItem(i *importer.Item) Item {
 // Errors are those of [Client.Keys], and [events.ErrCorrupt] for a key whose value cannot be read. The iteration
 // continues after an error.
 func (c *Client) Dump(ctx context.Context, node string, prefix []byte) iter.Seq2[Item, error] {
-	return func(yield func(Item, error) bool) {
-		d := dumper{client: c, ctx: ctx, yield: yield}
-
+	fetch := func(ctx context.Context, send func([]dumpResult) bool) {
+		d := dumper{client: c, ctx: ctx, send: send}
 		if node == "" {
-			l, err := newLister(ctx, c, prefix)
-			if err != nil {
-				yield(Item{}, err)
-				return
-			}
-			d.recheck = l.m.Copies() < 2
-			l.skipFarNodes()
-			d.dumpCluster(l, prefix)
-			return
+			d.dumpCluster(prefix)
+		} else {
+			d.dumpNode(node, prefix)
 		}
-
-		for k, err := range c.Keys(ctx, node, prefix) {
-			if !d.add(k, err) {
-				return
-			}
-		}
-		d.flush()
+		send(d.results)
 	}
+
+	return func(yield func(Item, error) bool) {
+		for results := range chans.Ahead(ctx, fetch) {
+			for _, r := range results {
+				if !yield(r.item, r.err) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// dumpResult is one element of [Client.Dump].
+type dumpResult struct {
+	item Item
+	err  error
 }
 
 // dumper collects listed keys into batches, fetches the values of each batch from one node, and yields them. Its
 // methods return false when the caller has stopped the iteration.
 type dumper struct {
-	client       *Client
-	ctx          context.Context
-	recheck      bool // replace an answer that may be outdated with a regular get
-	yield        func(Item, error) bool
+	client  *Client
+	ctx     context.Context
+	recheck bool // replace an answer that may be outdated with a regular get
+
 	batch        []Key
 	requestBytes int   // size of the request for batch
 	replyBytes   int64 // upper bound on the size of its reply
+	scratch      []byte
+
+	send        func([]dumpResult) bool
+	results     []dumpResult // not sent yet
+	resultBytes int          // of their values
+}
+
+// yield queues a result for the caller. Results travel in groups, which saves a switch of goroutines for each.
+func (d *dumper) yield(item Item, err error) bool {
+	d.results = append(d.results, dumpResult{item, err})
+	d.resultBytes += len(item.Value)
+	if len(d.results) < events.MaxEntries && d.resultBytes < maxDumpBytes && err == nil {
+		return true
+	}
+
+	results := d.results
+	d.results = make([]dumpResult, 0, len(results))
+	d.resultBytes = 0
+	return d.send(results)
+}
+
+// dumpNode dumps all keys that one node stores.
+func (d *dumper) dumpNode(node string, prefix []byte) {
+	for k, err := range d.client.Keys(d.ctx, node, prefix) {
+		if !d.add(k, err) {
+			return
+		}
+	}
+	d.flush()
 }
 
 // add appends a key to the batch, or yields err. It returns false to end the dump.
 func (d *dumper) add(k Key, err error) bool {
-	requestBytes := len(events.AppendRequests(nil, events.Request{Key: k.Key})) + sizeField
+	d.scratch = events.AppendRequests(d.scratch[:0], events.Request{Key: k.Key})
+	requestBytes := len(d.scratch) + sizeField
 	replyBytes := k.Bytes + maxAnswerHeader
 
 	// Send the batch first if this key cannot join it. An error also waits for the keys that were listed before it.
@@ -163,7 +140,7 @@ func (d *dumper) canJoin(k Key, requestBytes int, replyBytes int64) bool {
 // flush fetches and yields the values of the batch.
 func (d *dumper) flush() bool {
 	batch := d.batch
-	d.batch = nil
+	d.batch = batch[:0]
 	d.requestBytes = 0
 	d.replyBytes = 0
 	return len(batch) == 0 || d.fetch(batch)
@@ -235,15 +212,27 @@ func (c *Client) getFrom(ctx context.Context, node string, reqs []events.Request
 
 // dumpCluster dumps each key once. It reads from one owner if enough owners agree on the version, and with a regular
 // get otherwise.
-func (d *dumper) dumpCluster(l *lister, prefix []byte) {
-	listing := Listing{Prefix: prefix, Limit: listPageSize}
-	for more := true; more; {
-		var keys []placement.Listed
-		keys, more = l.page(d.ctx, listing)
-		if more {
+func (d *dumper) dumpCluster(prefix []byte) {
+	l, err := newLister(d.ctx, d.client, prefix)
+	if err != nil {
+		d.yield(Item{}, err)
+		return
+	}
+	d.recheck = l.m.Copies() < 2
+	l.skipFarNodes()
+
+	list := func(ctx context.Context, send func(pagePlan) bool) {
+		listing := Listing{Prefix: prefix, Limit: listPageSize}
+		for {
+			keys, more := l.page(ctx, listing)
+			if !send(planPage(l, keys)) || !more {
+				return
+			}
 			listing.After = keys[len(keys)-1].Key
 		}
-		if !d.dumpPage(l, keys) {
+	}
+	for page := range chans.Ahead(d.ctx, list) {
+		if !d.dumpPage(page) {
 			return
 		}
 	}
@@ -255,22 +244,36 @@ func (d *dumper) dumpCluster(l *lister, prefix []byte) {
 	}
 }
 
-// dumpPage dumps one page of a listing. If the listing is incomplete because too few nodes have answered, a regular get
-// could not settle a disagreement either. Each key is then read from a node that has listed it.
-func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
-	incomplete := l.blockingFaults() != nil
+// pagePlan says how to read the values of one page of a listing.
+type pagePlan struct {
+	disputed    []events.KeyInfo // too few owners agree on their versions, so only a regular get can tell their values
+	fromOneNode []Key            // sorted by node, because a batch goes to a single node
+}
 
-	// Only a regular get can tell the value of a key on whose version too few owners agree.
-	var fromOneNode []placement.Listed
-	var disputed [][]byte
-	size := int64(0)
+// planPage plans the latest page of l. If the listing is incomplete because too few nodes have answered, a regular get
+// could not settle a disagreement either. Each key is then read from a node that has listed it.
+func planPage(l *lister, keys []placement.Listed) (plan pagePlan) {
+	incomplete := l.blockingFaults() != nil
+	byNode := make([][]Key, len(l.names))
 	for _, k := range keys {
-		if k.Agreed || incomplete {
-			l.preferNearHolder(&k)
-			fromOneNode = append(fromOneNode, k)
+		if !k.Agreed && !incomplete {
+			plan.disputed = append(plan.disputed, k.KeyInfo)
 			continue
 		}
 
+		l.preferNearHolder(&k)
+		node := k.Nodes[0]
+		byNode[node] = append(byNode[node], Key{KeyInfo: k.KeyInfo, Node: l.names[node]})
+	}
+	plan.fromOneNode = slices.Concat(byNode...)
+	return plan
+}
+
+// dumpPage dumps one page of a listing.
+func (d *dumper) dumpPage(page pagePlan) bool {
+	var disputed [][]byte
+	size := int64(0)
+	for _, k := range page.disputed {
 		disputed = append(disputed, k.Key)
 		size += k.Bytes
 		if size > maxDumpBytes {
@@ -285,10 +288,8 @@ func (d *dumper) dumpPage(l *lister, keys []placement.Listed) bool {
 		return false
 	}
 
-	// Sort the other keys by node, because a batch goes to a single node.
-	slices.SortStableFunc(fromOneNode, func(a, b placement.Listed) int { return a.Nodes[0] - b.Nodes[0] })
-	for _, k := range fromOneNode {
-		if !d.add(l.key(k), nil) {
+	for _, k := range page.fromOneNode {
+		if !d.add(k, nil) {
 			return false
 		}
 	}

@@ -34,6 +34,7 @@ func isAnswerTo(op events.Op, a *events.Answer) bool {
 
 // parseAnswers parses the reply of node to n requests. A valid reply has n answers, or one refusal of them all.
 func parseAnswers(reply []byte, node string, op events.Op, n int) (list []events.Answer, ok bool) {
+	list = make([]events.Answer, 0, n)
 	var a events.Answer
 	for len(reply) > 0 {
 		var err error

@@ -1,28 +1,35 @@
 package keycmd
 
 import (
-	"bytes"
 	"io"
+	"runtime"
 )
 
-// lineEnd ends each line of a dump.
-const lineEnd = "}\n"
-
-// dumpWriter holds back the end of each line until the next line begins. The output of a process that is killed
-// therefore ends inside an object, and cannot be mistaken for a complete dump.
+// dumpWriter buffers the lines of a dump, and ends each write inside a line. The output of a process that is killed
+// therefore cannot be mistaken for a complete dump.
 type dumpWriter struct {
 	out     io.Writer
 	pending []byte
+	begun   bool // the output is not empty
 }
 
 // Write writes one line.
 func (w *dumpWriter) Write(line []byte) (int, error) {
-	// The end of the previous line and the start of this one must go out together, or a kill could leave the output
-	// ending with a complete line. A pipe takes a write of up to maxAtomic bytes whole, but may take only a part of a
-	// longer one.
-	const maxAtomic = 512
+	// The end of a line and the start of the next must go out together, or a kill could leave the output ending with a
+	// complete line. A pipe takes a write of up to maxAtomic bytes whole, but may take only a part of a longer one.
+	maxAtomic := 512
+	if runtime.GOOS == "linux" {
+		maxAtomic = 4096
+	}
 
-	body := bytes.TrimSuffix(line, []byte(lineEnd))
+	// Keep space for the first byte of the next line. An empty output would look complete too.
+	if w.begun && len(w.pending)+len(line) < maxAtomic {
+		w.pending = append(w.pending, line...)
+		return len(line), nil
+	}
+	w.begun = true
+
+	body := line[:len(line)-len("}\n")]
 	head := min(len(body), maxAtomic-len(w.pending))
 	w.pending = append(w.pending, body[:head]...)
 	if err := w.flush(); err != nil {

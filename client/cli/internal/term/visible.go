@@ -7,6 +7,7 @@ import (
 	"io"
 	"regexp"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode"
@@ -96,18 +97,21 @@ func WriteJSON(w io.Writer, v any) error {
 	if err := out.Encode(v); err != nil {
 		return err
 	}
+	return WriteEncodedJSON(w, bytes.TrimSuffix(line.Bytes(), []byte("\n")))
+}
 
-	text := bytes.TrimSuffix(line.Bytes(), []byte("\n"))
+// WriteEncodedJSON is like [WriteJSON] for a value that is already encoded, on one line. It may append to text.
+func WriteEncodedJSON(w io.Writer, text []byte) error {
 	escape := hidden
 	if t, ok := w.(*Terminal); runtime.GOOS == "windows" && !(ok && t.Live()) {
 		escape = isForeign
 	}
 
-	if bytes.IndexFunc(text, escape) < 0 {
-		_, err := w.Write(line.Bytes())
-		return err
+	isSpecial := func(c byte) bool { return c < ' ' || c > '~' }
+	if slices.ContainsFunc(text, isSpecial) && bytes.ContainsFunc(text, escape) {
+		text = escapedJSON(text, escape)
 	}
-	_, err := w.Write(append(escapedJSON(text, escape), '\n'))
+	_, err := w.Write(append(text, '\n'))
 	return err
 }
 
