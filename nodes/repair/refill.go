@@ -41,8 +41,9 @@ func (r *Repair) Refill(ctx context.Context) error {
 	// The nodes that have also started with an empty data directory, for salvage.
 	refilled := refilledNodes{}
 	var promised events.Version // bounds the ballots that this node may have promised; zero if there are none
+	estimate := true
 	copyRecords := func() (err error) {
-		promised, err = r.refillFromAll(ctx, refilled)
+		promised, err = r.refillFromAll(ctx, refilled, estimate)
 		return err
 	}
 
@@ -55,7 +56,8 @@ func (r *Repair) Refill(ctx context.Context) error {
 		return r.raiseFloors(ctx, promised)
 	})
 
-	// Phase 2.
+	// Phase 2. Few records are missing now, and an estimate would take as long as finding them.
+	estimate = false
 	if err == nil && !promised.IsZero() {
 		err = r.retryRefill(ctx, &pause, copyRecords)
 	}
@@ -133,7 +135,8 @@ func (r *Repair) raiseFloors(ctx context.Context, v events.Version) error {
 // refillFromAll copies this node's records from the others. It returns an upper bound on the ballots that this node may
 // have promised before losing its disk. The other nodes have issued those ballots, so the bound is the latest of their
 // clocks. The bound is zero if no other node has promised anything, because no node votes alone.
-func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (promised events.Version, err error) {
+func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes, estimate bool) (
+	promised events.Version, err error) {
 	if err := r.adoptMap(ctx); err != nil {
 		return events.Version{}, err
 	}
@@ -144,16 +147,18 @@ func (r *Repair) refillFromAll(ctx context.Context, refilled refilledNodes) (pro
 	}
 
 	anyPromised := false
-	since := map[string]events.Version{}
 	run := r.Node.Info().ID
 
 	// Estimate the number of missing records for dht status. A zero version counts all of a partner's records.
 	partners := r.partners()
-	for _, name := range partners {
-		since[name] = events.Version{}
+	if estimate {
+		since := map[string]events.Version{}
+		for _, name := range partners {
+			since[name] = events.Version{}
+		}
+		r.estimateBacklog(ctx, since)
+		defer r.clearExpected()
 	}
-	r.estimateBacklog(ctx, since)
-	defer r.clearExpected()
 
 	for _, name := range partners {
 		last, failed := r.refillFrom(ctx, name)
