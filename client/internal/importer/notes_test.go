@@ -44,3 +44,25 @@ func TestRead_RefusesOtherStrayLines(t *testing.T) {
 		}
 	}
 }
+
+// Compiling a pattern or building a replacer takes dozens of allocations, and made a large file take minutes.
+func TestRead_PreparesNothingForEachLine(t *testing.T) {
+	const lines = 2000
+	for _, line := range []string{"junk", "# comment", `A="b"`, `A='b\'c'`, `A=$'b'`} {
+		text := "FIRST=1\n" + strings.Repeat(line+"\n", lines)
+		if line[0] == '#' { // leading comments are searched for the header of a table
+			text = strings.Repeat(line+"\n", lines) + "LAST=1\n"
+		}
+
+		allocations := testing.AllocsPerRun(1, func() {
+			for _, err := range client.Read(strings.NewReader(text), client.ReadOptions{}) {
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+		})
+		if allocations > 15*lines {
+			t.Errorf("%s: %.0f allocations for each line", line, allocations/lines)
+		}
+	}
+}

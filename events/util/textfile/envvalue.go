@@ -11,6 +11,16 @@ import (
 
 var errTwoAssignments = errors.New("the line sets several variables: write one per line, or quote the whole value")
 
+var (
+	pythonEscapes      = strings.NewReplacer(`\'`, "'", `\\`, `\`)
+	doubleQuoteEscapes = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t", `\"`, `"`, `\\`, `\`, `\$`, "$",
+		"\\`", "`", "\\\n", "")
+
+	// extraEscapes are those of $'…' that [strconv.UnquoteChar] lacks. Replacing \\ by itself consumes both
+	// backslashes, so that the second one in \\e is not taken for the start of \e.
+	extraEscapes = strings.NewReplacer(`\\`, `\\`, `\"`, `"`, `\e`, "\x1b", `\E`, "\x1b")
+)
+
 // valueParser parses the values of a .env file.
 //
 // That format has no standard: shells and the dotenv libraries read quotes, backslashes and # differently. A value is
@@ -103,7 +113,7 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 
 	body, afterBody, closed := cutQuoted(text, true /* escapes */)
 	if rest, ok := endOfLine(afterBody); text[0] == '\'' && closed && ok { // as python-dotenv writes it
-		return strings.NewReplacer(`\'`, "'", `\\`, `\`).Replace(body), rest, nil
+		return pythonEscapes.Replace(body), rest, nil
 	}
 
 	// No rule for quoting applies. Two common mistakes are still unambiguous: "{"a":1}" and 'it's'.
@@ -158,8 +168,7 @@ func shellWord(text string) (value, after string, err error) {
 			part, text, closed = cutQuoted(text, false)
 		case first == '"' && last != first:
 			part, text, closed = cutQuoted(text, true)
-			part = strings.NewReplacer(`\n`, "\n", `\r`, "\r", `\t`, "\t", `\"`, `"`, `\\`, `\`, `\$`, "$", "\\`", "`",
-				"\\\n", "").Replace(part)
+			part = doubleQuoteEscapes.Replace(part)
 		default:
 			return word.String(), text, nil
 		}
@@ -188,9 +197,7 @@ func cutQuoted(text string, escapes bool) (body, after string, closed bool) {
 // unescapeC decodes the body of $'…', in which bash writes values that have control characters.
 func unescapeC(text string) (string, error) {
 	var value []byte
-	// UnquoteChar lacks the escapes \" (within single quotes), \e and \E, so they are replaced first. Replacing \\ by
-	// itself consumes both backslashes, so that the second one in \\e is not taken for the start of \e.
-	for text = strings.NewReplacer(`\\`, `\\`, `\"`, `"`, `\e`, "\x1b", `\E`, "\x1b").Replace(text); text != ""; {
+	for text = extraEscapes.Replace(text); text != ""; {
 		r, multibyte, rest, err := strconv.UnquoteChar(text, '\'')
 		text = rest
 		switch {

@@ -109,6 +109,13 @@ func (l *loader) extraFolder(keys [][]byte, before *listing, doomed []events.Key
 		return nil
 	}
 
+	// A key may have hundreds of folders, so search only for names of a length that some doomed key has.
+	var hasLength [events.MaxKey + 1]bool
+	for _, k := range doomed {
+		hasLength[len(k.Key)] = true
+	}
+
+	shorter := []byte(l.into)
 	for _, key := range keys {
 		// Try without the first folder, and without each further one that all keys are in, as in app/staging/.
 		for end := len(l.into); end == len(l.into) || end < len(common); {
@@ -117,7 +124,11 @@ func (l *loader) extraFolder(keys [][]byte, before *listing, doomed []events.Key
 				break
 			}
 			end += slash + 1
-			if hasKey(doomed, append([]byte(l.into), key[end:]...)) {
+			if !hasLength[len(l.into)+len(key)-end] {
+				continue
+			}
+			shorter = append(shorter[:len(l.into)], key[end:]...)
+			if hasKey(doomed, shorter) {
 				return key[len(l.into):end]
 			}
 		}
