@@ -2,7 +2,6 @@ package jsontext
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strconv"
@@ -28,8 +27,7 @@ func AppendString(dst, text []byte) []byte {
 	const digits = "0123456789abcdef"
 	dst = append(dst, '"')
 	start := 0
-	for i := plainPrefix(text); i < len(text); i++ {
-		c := text[i]
+	for i, c := range text {
 		e := escapes[c]
 		if e == 0 {
 			continue
@@ -64,8 +62,7 @@ func AppendReadable(dst, text []byte) (out []byte, ok bool) {
 	out = append(dst, '"')
 	start := 0
 	ascii := true
-	for i := plainPrefix(text); i < len(text); i++ {
-		c := text[i]
+	for i, c := range text {
 		e := escapes[c]
 		if e == 0 {
 			ascii = ascii && c < utf8.RuneSelf
@@ -205,21 +202,4 @@ func hexRune(b []byte) rune {
 		return -1
 	}
 	return rune(n)
-}
-
-// plainPrefix returns the length of a prefix of text that is ASCII without escapes. It tests eight bytes at a time, so
-// up to seven more such bytes may follow.
-func plainPrefix(text []byte) (n int) {
-	const ones, highBits = 0x0101010101010101, 0x8080808080808080
-	for ; n+8 <= len(text); n += 8 {
-		// Subtracting x from a byte below x sets its high bit. A byte equal to c is below 1 after an XOR with c.
-		word := binary.LittleEndian.Uint64(text[n:])
-		control := word - ' '*ones
-		quote := (word ^ '"'*ones) - ones
-		backslash := (word ^ '\\'*ones) - ones
-		if (word|control|quote|backslash)&highBits != 0 {
-			break
-		}
-	}
-	return n
 }

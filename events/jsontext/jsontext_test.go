@@ -152,12 +152,6 @@ func FuzzString(f *testing.F) {
 	} {
 		f.Add([]byte(seed))
 	}
-	// Text is scanned in words of eight bytes, so try the special bytes at each position.
-	for at := range 17 {
-		for _, c := range []string{"\x00", "\x1f", " ", `"`, `\`, "\x7f", "\x80", "\xff", "é"} {
-			f.Add([]byte(strings.Repeat("a", at) + c + strings.Repeat("a", 16-at)))
-		}
-	}
 	f.Fuzz(func(t *testing.T, text []byte) {
 		written := jsontext.AppendString([]byte("x"), text)[1:]
 		if len(written) != jsontext.StringSize(text) {

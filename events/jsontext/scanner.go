@@ -141,7 +141,7 @@ func (s *Scanner) Text() ([]byte, error) {
 	plain := true
 	// all is the bitwise OR of the bytes. It shows whether the string is ASCII, and so needs no check for UTF-8.
 	all := byte(0)
-	for i := start + plainPrefix(buf[start:]); i < len(buf); i++ {
+	for i := start; i < len(buf); i++ {
 		c := buf[i]
 		switch {
 		case c == '"':
