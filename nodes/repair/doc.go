@@ -62,6 +62,7 @@
 //
 // One message is in flight at a time. Records travel in batches of 8 to 512 KiB. A batch is sized so that it occupies
 // the link for 400 ms, or for two round trips if that is longer. Repair copies at most 32 MB a second.
+// Unless clients are active, a refill fetches the next batch while it stores one.
 //
 // While either node serves clients, a batch has at most 64 KiB, and is sized for 100 ms. After each batch, repair
 // pauses eight times as long as it has worked, up to 50 ms. Only records with too few copies are fetched without
