@@ -25,8 +25,11 @@ func TestDumpWriter_NeverPausesAtTheEndOfALine(t *testing.T) {
 		for i := range lines {
 			line := "{" + strings.Repeat("x", random.IntN(longest)) + "}\n"
 			dump.WriteString(line)
-			if n, err := w.Write([]byte(line)); n != len(line) || err != nil || len(writes) == 0 {
-				t.Fatalf("line %d: got %d, %v after %d writes", i, n, err, len(writes))
+			if n, err := w.Write([]byte(line)); n != len(line) || err != nil {
+				t.Fatalf("line %d: got %d, %v", i, n, err)
+			}
+			if len(writes) == 0 || len(w.pending) > pipeBuffer {
+				t.Fatalf("line %d: %d bytes are held back after %d writes", i, len(w.pending), len(writes))
 			}
 		}
 
