@@ -97,6 +97,59 @@ func TestClient_DumpOmitsAKeyThatOneOwnerStillHas(t *testing.T) {
 	}
 }
 
+func TestClient_DumpHasAKeyOnWhichNoOwnersAgree(t *testing.T) {
+	t.Parallel()
+	c := newOverTCP(t, example(1, 3))
+	clock := events.NewClock(func() time.Time { return time.Now().Add(time.Second) })
+	for _, name := range []string{"linux", "mac", "android"} {
+		r := events.Request{Key: []byte("k"), Value: []byte(name), Version: clock.Next()}
+		status := make(chan events.Status, 1)
+		c.Nodes[name].Do(events.OpAccept, []events.Request{r}, func(a []events.Answer) { status <- a[0].Status })
+		if got := <-status; got != events.StatusStored {
+			t.Fatalf("%s answers %s", name, got)
+		}
+	}
+
+	got, errs := dumpOf(t, c.client("linux", client.Options{Timeout: time.Minute}), "")
+	if errs != nil || (got["k"] != "mac" && got["k"] != "android") {
+		t.Errorf("the dump has %q and the errors %v, want the newer value of some majority", got, errs)
+	}
+}
+
+// A dump that nobody reads must not fill the memory.
+func TestClient_DumpFetchesLittleAhead(t *testing.T) {
+	t.Parallel()
+	for keys, size := range map[int]int{3000: 1, 20: 200 << 10} {
+		synctest.Test(t, func(t *testing.T) {
+			bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+			cl := newClient(t, bus, client.Options{})
+			for i := range keys {
+				if _, err := cl.Put(t.Context(), fmt.Append(nil, "l", i), make([]byte, size)); err != nil {
+					t.Fatal(err)
+				}
+			}
+
+			var fetches atomic.Int32
+			bus.setForge(func(op events.Op, _ string) []string {
+				if op == events.OpGet {
+					fetches.Add(1)
+				}
+				return nil
+			})
+			for _, node := range []string{"", "linux"} {
+				fetches.Store(0)
+				for range cl.Dump(t.Context(), node, nil) {
+					synctest.Wait()
+					break
+				}
+				if n := fetches.Load(); n < 1 || n > 4 {
+					t.Errorf("values of %d bytes: the first item of %q has caused %d fetches", size, node, n)
+				}
+			}
+		})
+	}
+}
+
 // dumpOf returns the values and the errors of a dump.
 func dumpOf(t *testing.T, cl *client.Client, node string) (values map[string]string, errs []error) {
 	values = map[string]string{}

@@ -59,18 +59,27 @@ func TestOffer_ReadsTheChosenLoadWhole(t *testing.T) {
 		}
 	}
 
+	if _, err := c.Put(client.WithOperation(t.Context(), "dht put"), []byte("k/0-0"), []byte("wrong")); err != nil {
+		t.Fatal(err)
+	}
+
 	search, err := c.SearchMistakes(t.Context(), client.RecentOptions{})
 	if err == nil {
 		err = search.Next()
 	}
-	if err != nil || len(search.Mistakes) != 1 || search.Mistakes[0].Count >= older+newer {
-		t.Fatalf("got %d operations, %v; want a part of the load", len(search.Mistakes), err)
+	if err != nil || len(search.Mistakes) != 2 || search.Mistakes[1].Count >= older+newer {
+		t.Fatalf("got %d operations, %v; want the put, and a part of the load", len(search.Mistakes), err)
+	}
+	// Only the baseline has the value that the put has replaced.
+	putAction, loadAction := search.Mistakes[0].Bursts[0].Action, search.Mistakes[1].Bursts[0].Action
+	if putAction != client.BurstChanged || loadAction != client.BurstCreated {
+		t.Errorf("the put has %s its key, and the load has %s its keys", putAction, loadAction)
 	}
 	if !hasEnough(search.RecentChanges, true, time.Now(), maxSpent) {
 		t.Error("the list waits for the start of the load")
 	}
 
-	a, output := answering(t, "1")
+	a, output := answering(t, "2")
 	op, err := new(undoFlags).offer(t.Context(), a, c, client.RecentOptions{}, search)
 	if err != nil || len(op.Keys) != older+newer {
 		t.Fatalf("got %d keys, %v; want all %d", len(op.Keys), err, older+newer)
