@@ -17,7 +17,8 @@ import (
 // is cheaper than a regular get, which consults the owners of each key. A regular get is still used where one node's
 // answer may not be the current value:
 //
-//   - In a dump of a cluster with several copies: if too few owners agree on the version; see planPage.
+//   - In a dump of a cluster with several copies: if too few owners agree on the version (see planPage), or if the
+//     node fails.
 //   - In a dump of any other cluster: if the answer shows that another node may have a newer record; see mayBeOutdated.
 //   - In any dump: if a transaction locks the key.
 //
@@ -62,6 +63,8 @@ type dumper struct {
 	client  *Client
 	ctx     context.Context
 	recheck bool // replace an answer that may be outdated with a regular get
+	// replicated means that a regular get can replace the answer of a node that fails.
+	replicated bool
 
 	batch        []Key
 	requestBytes int   // size of the request for batch
@@ -157,6 +160,13 @@ func (d *dumper) fetch(batch []Key) bool {
 	answers, err := d.client.getFrom(d.ctx, batch[0].Node, reqs)
 	// A batch that is too large is split below. Any other error is yielded, and so is ErrTooLarge for a single key.
 	mustSplit := errors.Is(err, events.ErrTooLarge) && len(batch) > 1
+	if errors.Is(err, events.ErrOwnerOffline) && d.replicated { // the node has failed since it listed the keys
+		keys := make([][]byte, len(batch))
+		for i, k := range batch {
+			keys[i] = k.Key
+		}
+		return d.getAndYield(keys...)
+	}
 	if err != nil && !mustSplit {
 		return d.yield(Item{}, err)
 	}
@@ -218,7 +228,8 @@ func (d *dumper) dumpCluster(prefix []byte) {
 		d.yield(Item{}, err)
 		return
 	}
-	d.recheck = l.m.Copies() < 2
+	d.replicated = l.m.Copies() > 1
+	d.recheck = !d.replicated
 	l.skipFarNodes()
 
 	list := func(ctx context.Context, send func(pagePlan) bool) {

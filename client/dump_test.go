@@ -116,6 +116,36 @@ func TestClient_DumpHasAKeyOnWhichNoOwnersAgree(t *testing.T) {
 	}
 }
 
+func TestClient_DumpSurvivesANodeThatFailsAfterTheListing(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	c := newCluster(t, example(1, 3))
+	cl := c.client()
+	c.awaitReady(cl)
+	const keys = 3000
+	items := func(yield func(client.Item, error) bool) {
+		for i := 0; i < keys && yield(client.Item{Key: fmt.Append(nil, "k", i)}, nil); i++ {
+		}
+	}
+	if _, err := cl.Load(t.Context(), items, func() {}); err != nil {
+		t.Fatal(err)
+	}
+
+	dumped := map[string]bool{}
+	for item, err := range cl.Dump(t.Context(), "", nil) {
+		if err != nil {
+			t.Fatal(err)
+		}
+		if len(dumped) == 0 {
+			c.kill("android")
+		}
+		dumped[string(item.Key)] = true
+	}
+	if len(dumped) != keys {
+		t.Errorf("the dump has %d of %d keys", len(dumped), keys)
+	}
+}
+
 // A dump that nobody reads must not fill the memory.
 func TestClient_DumpFetchesLittleAhead(t *testing.T) {
 	t.Parallel()

@@ -96,7 +96,7 @@ func (l *loader) approvePrune(ctx context.Context, a *app.App, in *lookahead, be
 
 // extraFolder detects a mistake such as loading a dump of staging/ into prod/, which would replace prod/HOST by
 // prod/staging/HOST. It returns the folder without which a key of the input would be one of doomed, or nil. keys are
-// those of the input, with the prefix of --into. doomed are those that --prune would delete, in order.
+// those of the input, with the prefix of --into. doomed are those that --prune would delete.
 func (l *loader) extraFolder(keys [][]byte, before *listing, doomed []events.KeyInfo) []byte {
 	if len(keys) == 0 || len(doomed) == 0 {
 		return nil
@@ -109,13 +109,11 @@ func (l *loader) extraFolder(keys [][]byte, before *listing, doomed []events.Key
 		return nil
 	}
 
-	// A key may have hundreds of folders, so search only for names of a length that some doomed key has.
-	var hasLength [events.MaxKey + 1]bool
+	doomedNames := map[string]bool{} // without the prefix of --into
 	for _, k := range doomed {
-		hasLength[len(k.Key)] = true
+		doomedNames[string(k.Key[len(l.into):])] = true
 	}
 
-	shorter := []byte(l.into)
 	for _, key := range keys {
 		// Try without the first folder, and without each further one that all keys are in, as in app/staging/.
 		for end := len(l.into); end == len(l.into) || end < len(common); {
@@ -124,11 +122,7 @@ func (l *loader) extraFolder(keys [][]byte, before *listing, doomed []events.Key
 				break
 			}
 			end += slash + 1
-			if !hasLength[len(l.into)+len(key)-end] {
-				continue
-			}
-			shorter = append(shorter[:len(l.into)], key[end:]...)
-			if hasKey(doomed, shorter) {
+			if doomedNames[string(key[end:])] {
 				return key[len(l.into):end]
 			}
 		}
