@@ -150,10 +150,13 @@ func searchBriefly(ctx context.Context, a *app.App, c *client.Client,
 		}
 		return hasEnough(search.RecentChanges, true, start, time.Since(start))
 	})
-	if err != nil && ctx.Err() == nil {
-		return &previous, nil
+	switch {
+	case err == nil, ctx.Err() != nil:
+		return search, err
+	case len(search.Truncated) == 0: // all was read before the timer fired
+		return search, nil
 	}
-	return search, err
+	return &previous, nil
 }
 
 // errLookFurther means that the user has asked for a list that goes further back.
