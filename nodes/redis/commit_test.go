@@ -66,6 +66,17 @@ func TestScripts_ValuesTooLongTogether(t *testing.T) {
 	v.want("GET l1", "$1\r\n1\r\n")
 }
 
+func TestScripts_WrittenForValkey(t *testing.T) {
+	v := connect(t, cluster(t).addr("linux"))
+	v.want("READONLY", "+OK\r\n")
+	v.want(`EVAL "return server.call('SET', KEYS[1], 'v')" 1 l1`, "+OK\r\n")
+	if got := v.do(`EVAL "server.call = nil" 0`); !strings.HasPrefix(got, "-ERR") {
+		t.Errorf("a script that changes the library gets %q, want an error", got)
+	}
+	v.want("READWRITE", "+OK\r\n")
+	v.want(`EVAL "return server.call('GET', KEYS[1])" 1 l1`, "$1\r\nv\r\n")
+}
+
 // A script is refused if its keys have different owners, or if a node of an older release would misread its intents.
 func TestScripts_CrossSlot(t *testing.T) {
 	for _, copies := range []events.Copies{1, 3} {

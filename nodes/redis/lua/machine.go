@@ -107,6 +107,7 @@ func newMachine(allowed limits) *machine {
 			library.RawSetString(name, f)
 		}
 	}
+	m.globals.RawSetString("server", m.globals.RawGetString("redis")) // Valkey's name
 
 	// As in Redis, reading an undefined global is an error.
 	unknown := m.lua.NewTable()
