@@ -42,12 +42,8 @@ func (c *Channels) Listen(handle func(channel, message []byte), lost func(publis
 	if c.Node != nil {
 		l.absence.interval = c.Node.BeatInterval.Duration()
 	}
-	sub, err := conn.Subscribe(c.subjects.Channels(), l.receive)
+	unsubscribe, err := c.subscribe(conn, l)
 	if err != nil {
-		return nil, unreachable(err)
-	}
-	if err := conn.FlushTimeout(c.timeout()); err != nil {
-		_ = sub.Unsubscribe()
 		return nil, unreachable(err)
 	}
 	c.listeners.Store(l, nil)
@@ -62,10 +58,32 @@ func (c *Channels) Listen(handle func(channel, message []byte), lost func(publis
 	}
 	return func() {
 		c.listeners.Delete(l)
-		_ = sub.Unsubscribe() // fails only if the subscription has already ended
+		unsubscribe()
 		cancel()
 		running.Wait()
 	}, nil
+}
+
+// subscribe makes the subscriptions of l, and waits until the NATS server has them.
+func (c *Channels) subscribe(conn *nats.Conn, l *listener) (unsubscribe func(), err error) {
+	var messages, queries *nats.Subscription
+	unsubscribe = func() {
+		// These fail only for a subscription that is nil, or has already ended.
+		_ = messages.Unsubscribe()
+		_ = queries.Unsubscribe()
+	}
+
+	messages, err = conn.Subscribe(c.subjects.Channels(), l.receive)
+	if err == nil && c.Census != nil {
+		queries, err = c.Census.Subscribe(conn)
+	}
+	if err == nil {
+		err = conn.FlushTimeout(c.timeout())
+	}
+	if err != nil {
+		unsubscribe()
+	}
+	return unsubscribe, err
 }
 
 // reportLoss tells all listeners that the connection may have lost messages of any application. away names the trouble;

@@ -12,6 +12,7 @@ import (
 	"dht/configs/certs"
 	"dht/events"
 	"dht/nodes/bus"
+	"dht/nodes/coordinator"
 	"dht/nodes/redis"
 	"dht/nodes/redis/local"
 )
@@ -81,6 +82,40 @@ func listenerPart(name string, listener net.Listener) part {
 	}}
 }
 
+// openRedis creates the Redis server, which is also the node's TCP server.
+func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator) error {
+	open := func(o redis.Options) {
+		n.redis = redis.New(listener, n.pool, c, o)
+		n.parts = append(n.parts, part{"tcp", n.redis.Close})
+	}
+	o := n.redisOptions()
+	if n.peers == nil {
+		open(o)
+		return nil
+	}
+
+	channels := n.openChannels()
+	census := bus.NewCensus(n.conn, events.NewSubjects(n.config.Prefix), n.node)
+	o.Channels = channels
+	o.Poll = census.Poll
+	open(o)
+
+	census.Answer = n.redis.AnswerCensus
+	if n.self.Leaf {
+		channels.Census = census
+		return nil
+	}
+	queries, err := census.Subscribe(n.conn)
+	if err != nil {
+		return fmt.Errorf("subscribe to the counts of subscribers: %w", err)
+	}
+	n.parts = append(n.parts, part{"counts of subscribers", func() error {
+		_ = queries.Unsubscribe() // fails only if the connection is closed
+		return nil
+	}})
+	return nil
+}
+
 func (n *Node) redisOptions() redis.Options {
 	o := redis.Options{
 		AllowFlush: n.o.AllowFlush,
@@ -95,20 +130,21 @@ func (n *Node) redisOptions() redis.Options {
 		o.TLS = n.certs.Server()
 		o.Services = map[string]func(net.Conn){certs.RenewalService: n.renewer.Serve}
 	}
-
-	if n.peers != nil {
-		channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
-		channels.Node = n.node
-		if n.self.Leaf && n.broker != nil {
-			channels.Hub = n.hubLink
-		}
-		channels.Do = func(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
-			n.bus.Coordinator.Do(op, r, within, reply) // n.bus is opened after the Redis server
-		}
-		n.parts = append(n.parts, part{"channels on the bus", channels.Close})
-		o.Channels = channels
-	}
 	return o
+}
+
+// openChannels returns the connection of pub/sub to the bus.
+func (n *Node) openChannels() *bus.Channels {
+	channels := bus.NewChannels(n.conn, events.NewSubjects(n.config.Prefix))
+	channels.Node = n.node
+	if n.self.Leaf && n.broker != nil {
+		channels.Hub = n.hubLink
+	}
+	channels.Do = func(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
+		n.bus.Coordinator.Do(op, r, within, reply) // n.bus is opened after the Redis server
+	}
+	n.parts = append(n.parts, part{"channels on the bus", channels.Close})
+	return channels
 }
 
 // hubLink implements [bus.Channels.Hub].

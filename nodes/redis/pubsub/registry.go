@@ -4,9 +4,9 @@
 // Messages come from PUBLISH on any node. Notifications and invalidations come from the change feed (package feed).
 // Both can be lost. Then caches are flushed, and subscribers are told or disconnected; see stale.go.
 //
-// Read registry.go first, then notify.go for notifications, and tracking.go for client-side caching. A space is the
-// prefix of an application's keys and channels; see package database. The registry stores channels with that prefix,
-// and clients name them without it.
+// Read registry.go first, then notify.go for notifications, tracking.go for client-side caching, and census.go for
+// counts. A space is the prefix of an application's keys and channels; see package database. The registry stores
+// channels with that prefix, and clients name them without it.
 package pubsub
 
 import (
@@ -255,16 +255,9 @@ func (r *Registry) each(channel []byte, do func(sub *Subscriber, pattern []byte,
 	}
 }
 
-// Names returns the channels or patterns that have subscribers.
+// Names returns the channels or patterns that have subscribers on this node.
 func (r *Registry) Names(patterns bool) []string {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return slices.Sorted(maps.Keys(*r.table(patterns)))
-}
-
-// Count returns the number of subscribers of a channel.
-func (r *Registry) Count(name string) int {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	return len(r.byName[name])
 }

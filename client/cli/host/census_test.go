@@ -1,0 +1,95 @@
+package host_test
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/client/cli/host"
+	"dht/client/cli/host/hosttest"
+	"dht/events"
+	"dht/nodes/nodetest/needs"
+)
+
+// redisOnce sends a command on a new connection, which stays open. It returns the first line of the reply.
+func redisOnce(t *testing.T, n *host.Node, command string) string {
+	t.Helper()
+	conn, err := net.Dial("tcp", n.TCPAddr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+
+	if _, err := fmt.Fprint(conn, command, "\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	line, err := bufio.NewReader(conn).ReadString('\n')
+	if err != nil || line[0] == '-' {
+		t.Fatalf("%s: %s, %v", command, line, err)
+	}
+	return strings.TrimSpace(line[1:])
+}
+
+func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
+	needs.Speed(t) // a node that takes a second to answer is not counted
+	link := newRadio(t)
+	members := []events.Member{{Name: "linux", Rule: "otherwise"}, {Name: "phone", Rule: "otherwise"}}
+	config := hosttest.Config(events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: members}, "", t.TempDir())
+	config.Nodes[0].Hub = link.hub
+	config.Nodes[0].TCP = "127.0.0.1:0"
+	config.Nodes[1].TCP = "127.0.0.1:0"
+	config.Nodes[1].Bus = ""
+	config.Nodes[1].Leaf = true
+	linux := start(t, config, config.Nodes[0])
+
+	throughRadio := *config
+	throughRadio.Nodes = slices.Clone(config.Nodes)
+	throughRadio.Nodes[0].Hub = link.listener.Addr().String()
+	phone := start(t, &throughRadio, config.Nodes[1])
+	for _, n := range []*host.Node{linux, phone} {
+		if err := n.Filled(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	bus, err := nats.Connect(linux.NATSAddr())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer bus.Close()
+	const subject = "dht.peer.phone.subscribers"
+	if _, err := bus.Request(subject, []byte("{}"), needs.Patience); !errors.Is(err, nats.ErrNoResponders) {
+		t.Errorf("a leaf without subscribers: got %v, want no query to reach it", err)
+	}
+
+	patterns := func(n *host.Node) string { return redisOnce(t, n, "PUBSUB NUMPAT") }
+	redisOnce(t, linux, "PSUBSCRIBE linux.*")
+	redisOnce(t, phone, "PSUBSCRIBE phone.*")
+	if a, b := patterns(linux), patterns(phone); a != "2" || b != "2" {
+		t.Errorf("linux counts %s patterns and the phone %s, want 2", a, b)
+	}
+
+	queries, err := bus.SubscribeSync(subject)
+	if err != nil || bus.Flush() != nil {
+		t.Fatal(err)
+	}
+	link.cut()
+	for range 3 {
+		if got := patterns(linux); got != "1" {
+			t.Errorf("with the phone cut off, linux counts %s patterns, want its own", got)
+		}
+	}
+	if err := bus.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	if n, _, _ := queries.Pending(); n != 1 {
+		t.Errorf("%d counts have waited for the phone, want 1", n)
+	}
+	needs.Until(t, "the phone is not counted again", func() bool { return patterns(linux) == "2" })
+}

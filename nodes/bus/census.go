@@ -1,0 +1,83 @@
+package bus
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/nats-io/nats.go"
+
+	"dht/events"
+	"dht/nodes/replica"
+)
+
+// opSubscribers is the last token of the subject of a [Census]. Only nodes may publish on the subjects of peers.
+const opSubscribers events.Op = "subscribers"
+
+// censusTimeout is how long a node that counts as up can delay a count.
+const censusTimeout = time.Second
+
+// Census carries the queries with which nodes count each other's Redis subscribers. It is safe for concurrent use.
+//
+// A leaf subscribes to the queries only while it has Redis subscribers, and a node of release 0.10.0 or older never
+// does. The sender's NATS server then reports at once that there are no responders, and the node gets no traffic. Other
+// nodes always subscribe, because a client that subscribes to all subjects would suppress that report.
+type Census struct {
+	// Answer returns the reply to a query, in at most maxBytes. It must be set before the node has subscribers.
+	Answer func(query []byte, maxBytes int) []byte
+
+	node     *replica.Node
+	conn     *nats.Conn
+	subjects events.Subjects
+
+	// silentSince has a time.Time for the name of each node that has failed to answer: that of its latest failure.
+	silentSince sync.Map
+}
+
+// NewCensus returns the census of a node whose connection is conn.
+func NewCensus(conn *nats.Conn, subjects events.Subjects, node *replica.Node) *Census {
+	return &Census{node: node, conn: conn, subjects: subjects}
+}
+
+// Subscribe answers the queries that arrive on conn.
+func (c *Census) Subscribe(conn *nats.Conn) (*nats.Subscription, error) {
+	return conn.Subscribe(c.subjects.Peer(c.node.Name, opSubscribers), func(m *nats.Msg) {
+		_ = m.Respond(c.Answer(m.Data, int(conn.MaxPayload()))) // the sender does without an answer that is lost
+	})
+}
+
+// Poll implements [dht/nodes/redis/pubsub.Poller]. It skips a node that has failed to answer, until its next heartbeat.
+func (c *Census) Poll(converse func(ask func(query []byte) ([]byte, error))) {
+	ctx, cancel := context.WithTimeout(context.Background(), censusTimeout)
+	defer cancel()
+
+	var conversations sync.WaitGroup
+	for _, name := range c.node.Members().View().Names() {
+		if name != c.node.Name && c.mayAnswer(name) {
+			conversations.Go(func() { converse(func(query []byte) ([]byte, error) { return c.ask(ctx, name, query) }) })
+		}
+	}
+	conversations.Wait()
+}
+
+func (c *Census) mayAnswer(name string) bool {
+	table := c.node.Members()
+	since, hasFailed := c.silentSince.Load(name)
+	if hasFailed && slices.Contains(table.WithoutHeartbeat(since.(time.Time)), name) {
+		return false
+	}
+	return table.Up(name, c.node.Clock.Now())
+}
+
+func (c *Census) ask(ctx context.Context, name string, query []byte) ([]byte, error) {
+	reply, err := c.conn.RequestWithContext(ctx, c.subjects.Peer(name, opSubscribers), query)
+	if errors.Is(err, context.DeadlineExceeded) {
+		c.silentSince.Store(name, c.node.Clock.Now())
+	}
+	if err != nil {
+		return nil, unreachable(err)
+	}
+	return reply.Data, nil
+}

@@ -1,0 +1,130 @@
+package pubsub
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// A census counts the subscribers of all nodes, for PUBSUB. The nodes are asked each time, because programs use the
+// count as a lock: of two clients that subscribe and then count, at least one must see the other.
+
+// Poller calls converse concurrently for each other node that may have subscribers, and waits for those calls. ask
+// sends a query to that node, and returns the result of its [Registry.AnswerCensus].
+type Poller func(converse func(ask func(query []byte) ([]byte, error)))
+
+// Selection selects the subscriptions of a census.
+type Selection struct {
+	Patterns bool     `json:"patterns,omitempty"` // instead of channels
+	Prefix   []byte   `json:"prefix,omitempty"`
+	Names    [][]byte `json:"names,omitempty"` // if not empty, only these are needed
+}
+
+// censusQuery requests a page of a node's subscriptions, in the order of their names.
+type censusQuery struct {
+	Selection
+	From []byte `json:"from,omitempty"` // the lowest name
+}
+
+// censusPage is the answer to a [censusQuery].
+type censusPage struct {
+	Subscriptions []Subscription `json:"subscriptions,omitempty"`
+	Next          []byte         `json:"next,omitempty"` // From for the next page, if there is one
+}
+
+// maxCensusQuery is the size above which a query leaves out its names, so that it fits into any message.
+const maxCensusQuery = 32 << 10
+
+// Census returns the number of subscribers by name, on this node and on those that answer. poll is nil without a bus.
+// The result may have names that s.Names lacks.
+func (r *Registry) Census(poll Poller, s Selection) map[string]int64 {
+	counts := r.count(s)
+	if poll == nil {
+		return counts
+	}
+	if len(encodeCensus(s)) > maxCensusQuery {
+		s.Names = nil
+	}
+
+	var mu sync.Mutex
+	poll(func(ask func([]byte) ([]byte, error)) {
+		for q := (censusQuery{Selection: s}); ; {
+			var page censusPage
+			reply, err := ask(encodeCensus(q))
+			if err != nil || json.Unmarshal(reply, &page) != nil {
+				return
+			}
+
+			mu.Lock()
+			for _, found := range page.Subscriptions {
+				counts[string(found.Name)] += found.Count
+			}
+			mu.Unlock()
+
+			if len(page.Next) == 0 {
+				return
+			}
+			q.From = page.Next
+		}
+	})
+	return counts
+}
+
+// AnswerCensus returns the answer to another node's query, in at most maxBytes. It leaves out a name that takes more
+// than a quarter of that, to which no other node could publish anyway.
+func (r *Registry) AnswerCensus(query []byte, maxBytes int) []byte {
+	const entryOverhead = len(`{"name":"","count":4294967296},`)
+
+	var q censusQuery
+	if json.Unmarshal(query, &q) != nil {
+		return nil
+	}
+
+	var page censusPage
+	counts := r.count(q.Selection)
+	left := maxBytes / 2 // the rest is for Next
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		size := base64.StdEncoding.EncodedLen(len(name)) + entryOverhead
+		if name < string(q.From) || size > maxBytes/4 {
+			continue
+		}
+		if size > left {
+			page.Next = []byte(name)
+			break
+		}
+		left -= size
+		page.Subscriptions = append(page.Subscriptions, Subscription{[]byte(name), counts[name]})
+	}
+	return encodeCensus(page)
+}
+
+func encodeCensus(message any) []byte {
+	text, _ := json.Marshal(message) // numbers and bytes cannot fail
+	return text
+}
+
+// count returns the number of subscribers on this node, by name.
+func (r *Registry) count(s Selection) map[string]int64 {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	table := *r.table(s.Patterns)
+
+	counts := map[string]int64{}
+	add := func(name string) {
+		if n := len(table[name]); n > 0 && strings.HasPrefix(name, string(s.Prefix)) {
+			counts[name] = int64(n)
+		}
+	}
+	for _, name := range s.Names {
+		add(string(name))
+	}
+	if len(s.Names) == 0 {
+		for name := range table {
+			add(name)
+		}
+	}
+	return counts
+}
