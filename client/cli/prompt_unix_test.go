@@ -43,6 +43,35 @@ func startAsWriter(t *testing.T) (w *workspace, adminPassword, bobPassword strin
 	return w, adminPassword, bobPassword
 }
 
+func TestMonitor_NamesALoginThatMayRunIt(t *testing.T) {
+	w, adminPassword, _ := startAsWriter(t)
+	const advice = "dht users add NAME --role monitor"
+	if out, err := w.command("monitor", "--for", "1m").CombinedOutput(); err == nil || !strings.Contains(string(out), advice) {
+		t.Errorf("got %q, %v; want a refusal with the advice %q", out, err, advice)
+	}
+
+	w.env = append(w.env, "NATS_USER=admin", "NATS_PASSWORD="+adminPassword)
+	password := strings.TrimSpace(w.dht("users", "add", "eve", "--role", "monitor", "-q"))
+	w.env = append(w.env, "NATS_USER=eve", "NATS_PASSWORD="+password)
+	w.startInTerminal("NO_COLOR=1", "monitor").expect("a request appears once it is answered")
+}
+
+func TestPut_NamesTheEntryNodeOnATerminal(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	w, config, _ := startSecured(t, "", "linux")
+	put := []string{"--tcp", config.Nodes[0].TCP, "--timeout", needs.Patience.String(), "put", "k", "v"}
+
+	s := w.startInTerminal("NO_COLOR=1", put...)
+	s.expect(", through linux")
+	s.wantExit(0)
+	if out, err := w.command(put...).CombinedOutput(); err != nil || string(out) != "stored on linux\n" {
+		t.Errorf("a pipe gets %q, %v", out, err)
+	}
+}
+
 func TestShell_Asks(t *testing.T) {
 	w, password, _ := startAsWriter(t)
 	w.dht("put", "user/a", "1")
