@@ -53,8 +53,8 @@ func (m *Map) Judge(index int, key []byte) Verdict {
 	switch rule := &m.nodes[index].rule; {
 	case !rule.IsOtherwise() && !rule.claims(&d):
 		v.Reason = rule.refusal(&d)
-	case rule.IsOtherwise() && slices.ContainsFunc(owners, m.isTaker): // the order of the map has not decided
-		v.Reason = outscored
+	case rule.IsOtherwise() && slices.ContainsFunc(owners, m.hasRuleOtherwise):
+		v.Reason = outscored // the order of the map has not decided
 	}
 	return v
 }
@@ -62,7 +62,7 @@ func (m *Map) Judge(index int, key []byte) Verdict {
 // outscored is the reason why an "otherwise" node does not own a key that another such node owns.
 const outscored = "its score for the key is lower"
 
-func (m *Map) isTaker(index int) bool { return m.nodes[index].rule.IsOtherwise() }
+func (m *Map) hasRuleOtherwise(index int) bool { return m.nodes[index].rule.IsOtherwise() }
 
 // comeFirst returns the reason why a node whose rule would accept a key does not own it.
 func comeFirst(owners []string) string {
@@ -116,7 +116,7 @@ func (m *Map) Explain(key []byte) Explanation {
 	}
 
 	// The scores matter only if "otherwise" nodes compete for the key.
-	if len(m.takers) > 1 && slices.ContainsFunc(owners, m.isTaker) {
+	if len(m.takers) > 1 && slices.ContainsFunc(owners, m.hasRuleOtherwise) {
 		for _, i := range m.takers {
 			score := float64(m.nodes[i].score(xxh3.Hash(d.hashInput))) / math.MaxUint64
 			e.Trials[i].Why += fmt.Sprintf("; score %.4f", score)

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,6 +10,7 @@ import (
 	"dht/events/cutoff"
 	"dht/events/feature"
 	"dht/events/link"
+	"dht/events/membership"
 	"dht/nodes/placement"
 )
 
@@ -149,7 +149,7 @@ func (l *Links) ObserveInfo(info *events.Info, sent time.Time) {
 
 	// The client reaches a far node in about its own distance to the reporter plus the reported one.
 	for _, far := range info.Far {
-		if !slices.ContainsFunc(info.Cluster.Nodes, func(n events.Member) bool { return n.Name == far.Node }) {
+		if !membership.Has(info.Cluster, far.Node) {
 			continue
 		}
 		p := l.peer(far.Node)

@@ -24,10 +24,7 @@ import (
 // This file handles the keys below the prefix of --into that the input lacks, such as a line that was removed from a
 // .env file. A load names them, and deletes them with --prune.
 
-const (
-	maxNamedOthers  = 10
-	maxPruneWorkers = 64
-)
+const maxPruneWorkers = 64
 
 // isNarrowed reports whether the command line selects only a part of the input.
 func (l *loader) isNarrowed() bool { return len(l.keys) > 0 || l.prefix != "" || l.missing }
@@ -102,34 +99,14 @@ func (l *loader) selectPrunable(others []events.KeyInfo) (prunable []events.KeyI
 	for _, k := range others {
 		switch folder := l.sparedFolder(k.Key); {
 		case folder != nil:
-			l.update.spare(folder)
+			l.update.Folders.add(folder)
 		case l.prune && l.isPrunable(k):
 			prunable = append(prunable, k)
 		default:
-			l.update.keep(k.Key)
+			l.update.Others.add(k.Key)
 		}
 	}
 	return prunable
-}
-
-// spare notes that the load leaves a folder alone.
-func (u *loadUpdate) spare(folder []byte) {
-	switch name := term.Legible(folder); {
-	case slices.Contains(u.Folders, name):
-	case len(u.Folders) < maxNamedOthers:
-		u.Folders = append(u.Folders, name)
-	default:
-		u.hasMoreFolders = true
-	}
-}
-
-// keep notes that a key stays although the input lacks it.
-func (u *loadUpdate) keep(key []byte) {
-	if len(u.Others) < maxNamedOthers {
-		u.Others = append(u.Others, term.Legible(key))
-	} else {
-		u.hasMoreOthers = true
-	}
 }
 
 // previewPrune notes what a load of keys would do with the keys that the input lacks.
@@ -168,7 +145,7 @@ func (l *loader) handleOthers(ctx context.Context, a *app.App, c *client.Client,
 // pruneQuestion asks whether to delete keys. isFinal means that the cluster keeps no history.
 func pruneQuestion(keys []events.KeyInfo, isFinal bool) string {
 	var names []string
-	for _, k := range keys[:min(len(keys), maxNamedOthers)] {
+	for _, k := range keys[:min(len(keys), maxListedNames)] {
 		names = append(names, term.Legible(k.Key))
 	}
 
@@ -205,7 +182,7 @@ func (l *loader) deleteUnchanged(ctx context.Context, c *client.Client, keys []e
 		case events.StatusDeleted:
 			l.update.Pruned = append(l.update.Pruned, term.Legible(keys[i].Key))
 		case events.StatusUnchanged:
-			l.update.keep(keys[i].Key)
+			l.update.Others.add(keys[i].Key)
 		}
 	}
 	return cmp.Or(err, context.Cause(ctx))

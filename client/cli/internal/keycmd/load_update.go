@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
-	"dht/client/cli/internal/term"
 	"dht/events"
 )
 
@@ -23,20 +21,14 @@ import (
 type loadUpdate struct {
 	NotWritten int      `json:"not_written,omitempty"` // loaded keys that had their value already
 	Pruned     []string `json:"pruned,omitempty"`
-	Others     []string `json:"others,omitempty"`  // the first few keys that the input lacks, and that stay
-	Folders    []string `json:"folders,omitempty"` // the first few folders that a flat input leaves alone
-	Changed    []string `json:"changed,omitempty"` // the first few keys that had another value or expiry time
-	Added      []string `json:"added,omitempty"`   // the first few new keys, unless the prefix was empty
-	Undo       string   `json:"undo,omitempty"`    // the command that reverts the load
+	Others     nameList `json:"others,omitzero"`  // keys that the input lacks, and that stay
+	Folders    nameList `json:"folders,omitzero"` // that a flat input leaves alone
+	Changed    nameList `json:"changed,omitzero"` // keys that had another value or expiry time
+	Added      nameList `json:"added,omitzero"`   // new keys, unless the prefix was empty
+	Undo       string   `json:"undo,omitempty"`   // the command that reverts the load
 
-	hasMoreOthers  bool
-	hasMoreFolders bool
-	hasMoreWrites  bool // Changed or Added is incomplete
-	needsAdmin     bool // this login may not run Undo
+	needsAdmin bool // this login may not run Undo
 }
-
-// maxNamedChanges is how many changed, deleted and added keys a load names.
-const maxNamedChanges = 10
 
 // maxListed limits the listing of a load without --prune, so that adding a few keys to a large prefix stays quick.
 const maxListed = 10_000
@@ -128,7 +120,6 @@ func (l *loader) applyUpdate(ctx context.Context, a *app.App, c *client.Client, 
 	if err == nil {
 		l.update.Changed = filter.replaced
 		l.update.Added = filter.added
-		l.update.hasMoreWrites = filter.hasMore
 	}
 	if err == nil && !l.isNarrowed() {
 		err = l.handleOthers(ctx, a, c, before.without(filter.has), mustAsk)
@@ -177,11 +168,8 @@ func (l *loader) describeUpdate(a *app.App) {
 		u.describeChanges(a)
 	}
 
-	if len(u.Others) > 0 {
-		text := "not in the " + l.kind + ", but kept: " + strings.Join(u.Others, ", ")
-		if u.hasMoreOthers {
-			text += " and more"
-		}
+	if !u.Others.IsZero() {
+		text := fmt.Sprintf("not in the %s, but kept: %s", l.kind, u.Others)
 		if l.prune {
 			text += "; a key with a TTL, or one that has just been written, is never deleted"
 		} else if l.whyNoPrune() == "" {
@@ -189,12 +177,8 @@ func (l *loader) describeUpdate(a *app.App) {
 		}
 		a.Notef("%s", text)
 	}
-	if len(u.Folders) > 0 {
-		text := strings.Join(u.Folders, ", ")
-		if u.hasMoreFolders {
-			text += " and more"
-		}
-		a.Notef("left alone, because no key in the file has a slash: %s", text)
+	if !u.Folders.IsZero() {
+		a.Notef("left alone, because no key in the file has a slash: %s", u.Folders)
 	}
 
 	if u.needsAdmin {
@@ -212,14 +196,14 @@ func (u *loadUpdate) describeChanges(a *app.App) {
 			lines = append(lines, verb+" "+key)
 		}
 	}
-	add("changed", u.Changed)
+	add("changed", u.Changed.names)
 	add("deleted", u.Pruned)
-	add("added", u.Added)
+	add("added", u.Added.names)
 
-	for _, line := range lines[:min(len(lines), maxNamedChanges)] {
+	for _, line := range lines[:min(len(lines), maxListedNames)] {
 		a.Notef("%s", line)
 	}
-	if len(lines) > maxNamedChanges || u.hasMoreWrites {
+	if len(lines) > maxListedNames || u.Changed.hasMore || u.Added.hasMore {
 		a.Notef("further changes are not shown")
 	}
 }
@@ -236,24 +220,16 @@ type changeFilter struct {
 	overwrites bool            // an item may replace a value
 	expiring   bool            // an item replaces a value with a TTL
 
-	replaced, added []string // the first few keys that get another value, and that are new
-	hasMore         bool     // one of those lists is incomplete
+	replaced, added nameList // the keys that get another value, and those that are new
 }
 
 // note adds the key of an item that is about to be written to names, which is f.replaced or f.added.
-func (f *changeFilter) note(names *[]string, item client.Item) {
+func (f *changeFilter) note(names *nameList, item client.Item) {
 	hasExpired := item.Expires != 0 && item.Expires <= time.Now().UnixMilli() // so it is not stored
 	isFirstLoad := names == &f.added && len(f.before.keys) == 0
-	if hasExpired || isFirstLoad {
-		return
-	}
-
-	switch name := term.Legible(item.Key); {
-	case slices.Contains(f.replaced, name), slices.Contains(f.added, name):
-	case len(*names) < maxNamedChanges:
-		*names = append(*names, name)
-	default:
-		f.hasMore = true
+	isNamed := f.replaced.has(item.Key) || f.added.has(item.Key)
+	if !hasExpired && !isFirstLoad && !isNamed {
+		names.add(item.Key)
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
+	"dht/events/membership"
 	"dht/nodes/placement"
 	"dht/nodes/store"
 )
@@ -285,7 +286,7 @@ func joinedMessage(cluster string, n configs.Node) string {
 func (j *joiner) awaitMembership(ctx context.Context, c *client.Client, node *host.Node,
 	n configs.Node) (requested bool, err error) {
 	// logged is the error that was logged last, so that the same error is not logged twice in a row.
-	for logged := ""; !isMember(node.Info().Cluster, n.Name); requested = true {
+	for logged := ""; !membership.Has(node.Info().Cluster, n.Name); requested = true {
 		pause := joinPollInterval
 		if err := requestUntilMember(ctx, c, node, n); errors.Is(err, events.ErrConfig) {
 			return requested, err
@@ -316,7 +317,7 @@ func requestUntilMember(ctx context.Context, c *client.Client, node *host.Node, 
 	replied := make(chan error, 1)
 	go func() { replied <- requestMembership(ctx, c, node.Info().Cluster.Name, n) }()
 
-	for !isMember(node.Info().Cluster, n.Name) {
+	for !membership.Has(node.Info().Cluster, n.Name) {
 		select {
 		case err := <-replied:
 			return err
@@ -327,10 +328,6 @@ func requestUntilMember(ctx context.Context, c *client.Client, node *host.Node, 
 	cancel()
 	<-replied
 	return nil
-}
-
-func isMember(m events.Cluster, node string) bool {
-	return slices.ContainsFunc(m.Nodes, func(m events.Member) bool { return m.Name == node })
 }
 
 // requestMembership proposes a map that includes n, unless the current one does.
