@@ -34,11 +34,19 @@ type Census struct {
 
 	// silentSince has a time.Time for the name of each node that has failed to answer: that of its latest failure.
 	silentSince sync.Map
+	lateInbox   func() string // a node's late answers arrive on this subject, followed by a dot and its name
 }
 
 // NewCensus returns the census of a node whose connection is conn.
 func NewCensus(conn *nats.Conn, subjects events.Subjects, node *replica.Node) *Census {
-	return &Census{node: node, conn: conn, subjects: subjects}
+	c := &Census{node: node, conn: conn, subjects: subjects}
+	c.lateInbox = sync.OnceValue(func() string {
+		inbox := events.NewInbox(conn.Opts.InboxPrefix)
+		// Without this subscription, which ends with the connection, a heartbeat ends the silence too.
+		_, _ = conn.Subscribe(inbox+".*", func(m *nats.Msg) { c.silentSince.Delete(m.Subject[len(inbox)+1:]) })
+		return inbox
+	})
+	return c
 }
 
 // Subscribe answers the queries that arrive on conn.
@@ -48,7 +56,8 @@ func (c *Census) Subscribe(conn *nats.Conn) (*nats.Subscription, error) {
 	})
 }
 
-// Poll implements [dht/nodes/redis/pubsub.Poller]. It skips a node that has failed to answer, until its next heartbeat.
+// Poll implements [dht/nodes/redis/pubsub.Poller]. It skips a node that has failed to answer, until it answers
+// or sends a heartbeat.
 func (c *Census) Poll(converse func(ask func(query []byte) ([]byte, error))) {
 	ctx, cancel := context.WithTimeout(context.Background(), censusTimeout)
 	defer cancel()
@@ -72,9 +81,12 @@ func (c *Census) mayAnswer(name string) bool {
 }
 
 func (c *Census) ask(ctx context.Context, name string, query []byte) ([]byte, error) {
-	reply, err := c.conn.RequestWithContext(ctx, c.subjects.Peer(name, opSubscribers), query)
+	subject := c.subjects.Peer(name, opSubscribers)
+	reply, err := c.conn.RequestWithContext(ctx, subject, query)
 	if errors.Is(err, context.DeadlineExceeded) {
 		c.silentSince.Store(name, c.node.Clock.Now())
+		// A leaf's next heartbeat may come long after it is back, so leave it a query that shows when that is.
+		_ = c.conn.PublishRequest(subject, c.lateInbox()+"."+name, query)
 	}
 	if err != nil {
 		return nil, unreachable(err)

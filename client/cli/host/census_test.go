@@ -88,8 +88,8 @@ func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
 	if err := bus.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if n, _, _ := queries.Pending(); n != 1 {
-		t.Errorf("%d counts have waited for the phone, want 1", n)
+	if n, _, _ := queries.Pending(); n != 2 {
+		t.Errorf("the phone was sent %d queries, want one that a count waits for, and one for its return", n)
 	}
 	needs.Until(t, "the phone is not counted again", func() bool { return patterns(linux) == "2" })
 }

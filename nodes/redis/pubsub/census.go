@@ -41,7 +41,25 @@ const maxCensusQuery = 32 << 10
 // Census returns the number of subscribers by name, on this node and on those that answer. poll is nil without a bus.
 // The result may have names that s.Names lacks.
 func (r *Registry) Census(poll Poller, s Selection) map[string]int64 {
-	counts := r.count(s)
+	// A client may count on a second connection without waiting for its SUBSCRIBE, as portalocker does. If the count
+	// missed that subscription, the client would take another's for its own. So count this node last.
+	r.awaitSubscribing()
+	counts := countOthers(poll, s)
+	r.awaitSubscribing()
+	for name, n := range r.count(s) {
+		counts[name] += n
+	}
+	return counts
+}
+
+// awaitSubscribing waits until a subscription that is being added is known to all nodes.
+func (r *Registry) awaitSubscribing() {
+	r.changeMu.Lock()
+	defer r.changeMu.Unlock()
+}
+
+func countOthers(poll Poller, s Selection) map[string]int64 {
+	counts := map[string]int64{}
 	if poll == nil {
 		return counts
 	}

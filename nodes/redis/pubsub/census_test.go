@@ -6,8 +6,10 @@ import (
 	"log/slog"
 	"maps"
 	"strings"
+	"sync"
 	"testing"
 
+	"dht/nodes/published"
 	"dht/nodes/redis/pubsub"
 )
 
@@ -73,5 +75,36 @@ func TestCensus_OfMoreChannelsThanAMessageHolds(t *testing.T) {
 
 	if got := subscribed(t).Census(polling(t, maxBytes, far), selection); !maps.Equal(got, want) {
 		t.Errorf("got %d channels, want %d with one subscriber each", len(got), len(want))
+	}
+}
+
+// slowBus is a bus on which listening takes until it is released.
+type slowBus struct {
+	pubsub.Bus
+	begun, release chan struct{}
+}
+
+func (b slowBus) Listen(func(_, _ []byte), func(published.Loss)) (func(), error) {
+	close(b.begun)
+	<-b.release
+	return func() {}, nil
+}
+
+func TestCensus_HasASubscriptionThatBeginsDuringIt(t *testing.T) {
+	bus := slowBus{begun: make(chan struct{}), release: make(chan struct{})}
+	r := pubsub.NewRegistry(bus, slog.New(slog.DiscardHandler))
+	sub := r.NewSubscriber(2, func([]byte) {}, func() {})
+
+	var subscribing sync.WaitGroup
+	got := r.Census(func(func(func([]byte) ([]byte, error))) {
+		subscribing.Go(func() { _ = sub.Subscribe("job", false) }) // the count shows a failure
+		<-bus.begun
+		close(bus.release)
+	}, pubsub.Selection{})
+	subscribing.Wait()
+	sub.UnsubscribeAll()
+
+	if got["job"] != 1 {
+		t.Errorf("got %v, want the subscriber of job", got)
 	}
 }
