@@ -82,7 +82,7 @@ type rows func(what, class string, may func(user string) (bool, string))
 var tcpClasses = map[string]string{
 	"auth": "anybody", "hello": "user", "quit": "anybody", "reset": "anybody",
 	"ping": "user", "echo": "user", "select": "user", "time": "user", "info": "user", "dht": "user",
-	"multi": "user", "exec": "user", "discard": "user", "unwatch": "user",
+	"multi": "user", "exec": "user", "discard": "user", "unwatch": "user", "readonly": "user", "readwrite": "user",
 	"keys": "read", "scan": "own", "randomkey": "own", "dbsize": "read",
 	"monitor": "manage", "flushdb": "manage", "flushall": "manage",
 	"publish": "write", "subscribe": "read", "psubscribe": "read", "unsubscribe": "user", "punsubscribe": "user",
