@@ -120,11 +120,14 @@ func tourOneMachine(t *testing.T, m machine, steps []tourStep, login ...nats.Opt
 				return regexp.MustCompile(outputPattern(step.output[0])).MatchString(output)
 			})
 			monitor.stop()
-		case strings.HasPrefix(step.command, "dht keys"):
-			needs.Until(t, "the node lists the key", func() bool { // its copy may follow the reply to the put
+		case strings.HasPrefix(step.command, "dht dump --node"):
+			needs.Until(t, "the node has the key", func() bool { // its copy may follow the reply to the put
 				output = run(step.command).wait(true).output()
-				return strings.Contains(output, step.output[0])
+				return regexp.MustCompile(outputPattern(step.output[0])).MatchString(output)
 			})
+		case strings.HasPrefix(step.command, "dht --tcp"): // only a terminal is told the entry node
+			const inTerminal = `env NO_COLOR=1 TERM=xterm SHELL=/bin/sh script -qec "%s" /dev/null`
+			output = strings.ReplaceAll(run(fmt.Sprintf(inTerminal, step.command)).wait(true).output(), "\r", "")
 		default:
 			output = run(step.command).wait(true).output()
 		}
@@ -167,6 +170,7 @@ func TestManual_ReadmeTour(t *testing.T) {
 // users and three copies. Without a Procfile, dht up starts that cluster, because it is the default.
 func TestManual_ReadmeSecured(t *testing.T) {
 	needs.Time(t)
+	needs.Programs(t, "script")
 	t.Parallel()
 	_, machines := addMachines(t, "linux")
 	m := machines["linux"].withUser(t)
