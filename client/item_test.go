@@ -26,7 +26,13 @@ func TestItem_IsEncodedAsByPackageJSON(t *testing.T) {
 	}
 
 	for _, l := range lines {
-		item := client.Item{Key: []byte(l.Key), Value: []byte(l.Value), Expires: l.Expires, Version: l.Version, Node: l.Node}
+		item := client.Item{
+			Key:     []byte(l.Key),
+			Value:   []byte(l.Value),
+			Expires: l.Expires,
+			Version: l.Version,
+			Node:    l.Node,
+		}
 		got, err := item.MarshalJSON()
 		if want, _ := json.Marshal(l); err != nil || string(got) != string(want) {
 			t.Errorf("got %s, %v; want %s", got, err, want)

@@ -46,7 +46,8 @@ func startAsWriter(t *testing.T) (w *workspace, adminPassword, bobPassword strin
 func TestMonitor_NamesALoginThatMayRunIt(t *testing.T) {
 	w, adminPassword, _ := startAsWriter(t)
 	const advice = "dht users add NAME --role monitor"
-	if out, err := w.command("monitor", "--for", "1m").CombinedOutput(); err == nil || !strings.Contains(string(out), advice) {
+	out, err := w.command("monitor", "--for", "1m").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), advice) {
 		t.Errorf("got %q, %v; want a refusal with the advice %q", out, err, advice)
 	}
 

@@ -39,7 +39,7 @@ func TestAhead_StopsTheProducer(t *testing.T) {
 			break
 		}
 		if !returned {
-			t.Error("the loop has ended before the producer")
+			t.Error("the loop returned before the producer did")
 		}
 	})
 }

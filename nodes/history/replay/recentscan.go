@@ -168,8 +168,8 @@ func (s *recentScan) withBaselines(effort int64) *tails {
 	return extended
 }
 
-// baselineQuery returns the query for the baseline of the changed keys. A baseline may have all keys of a node, and each
-// false positive of the filter costs a line. So it gets a filter that suits the number of changes.
+// baselineQuery returns the query for the baseline of the changed keys. A baseline may have all keys of a node, and
+// each false positive of the filter costs a line. So it gets a filter that suits the number of changes.
 func (s *recentScan) baselineQuery() history.Query {
 	q := s.query
 	q.Baseline = true

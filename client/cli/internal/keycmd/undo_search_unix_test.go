@@ -84,7 +84,8 @@ func TestOffer_ReadsTheChosenLoadWhole(t *testing.T) {
 	if err != nil || len(op.Keys) != older+newer {
 		t.Fatalf("got %d keys, %v; want all %d", len(op.Keys), err, older+newer)
 	}
-	if !strings.Contains(output.String(), "may have begun earlier") || !strings.Contains(output.String(), "looked back to") {
+	text := output.String()
+	if !strings.Contains(text, "may have begun earlier") || !strings.Contains(text, "looked back to") {
 		t.Errorf("the list does not say that it is incomplete:\n%s", output)
 	}
 }
@@ -103,7 +104,7 @@ func TestOffer_OmitsAnOperationWhoseIDMayChange(t *testing.T) {
 			t.Fatal(err)
 		}
 		if text := output.String(); !strings.Contains(text, "whole") || strings.Contains(text, "cut-off") != done {
-			t.Errorf("the search has ended: %t; got\n%s", done, text)
+			t.Errorf("the search is done: %t; got\n%s", done, text)
 		}
 	}
 }
