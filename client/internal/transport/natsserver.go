@@ -3,7 +3,6 @@ package transport
 import (
 	"cmp"
 	"context"
-	"io"
 	"math/rand/v2"
 	"net"
 	"net/url"
@@ -30,17 +29,9 @@ import (
 // even if connecting fails.
 func connectNearest(ctx context.Context, servers []string, options []nats.Option, timeout time.Duration) (
 	_ *nats.Conn, reached bool, err error) {
-	o := nats.GetDefaultOptions()
-	for _, server := range servers {
-		o.Servers = append(o.Servers, strings.TrimSuffix(strings.TrimSpace(server), "/"))
-	}
-	for _, apply := range options {
-		if apply == nil {
-			continue
-		}
-		if err := apply(&o); err != nil {
-			return nil, false, err
-		}
+	o, err := applyOptions(servers, options)
+	if err != nil {
+		return nil, false, err
 	}
 
 	d, ours := o.CustomDialer.(*idleDialer)
@@ -58,6 +49,10 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 			return nil, false, err
 		}
 
+		if d.withheldTLS != nil && requiresTLS(first.greeting) {
+			o.TLSConfig = d.withheldTLS
+		}
+
 		// Make nats.go dial the winner first, and hand it the connection that is open already.
 		o.Servers[0], o.Servers[first.index] = o.Servers[first.index], o.Servers[0]
 		o.NoRandomize = true
@@ -73,6 +68,24 @@ func connectNearest(ctx context.Context, servers []string, options []nats.Option
 
 	conn, err := d.connect(ctx)
 	return conn, true, err
+}
+
+// applyOptions returns the settings with which [nats.Connect] would connect.
+func applyOptions(servers []string, options []nats.Option) (*nats.Options, error) {
+	o := nats.GetDefaultOptions()
+	for _, server := range servers {
+		o.Servers = append(o.Servers, strings.TrimSuffix(strings.TrimSpace(server), "/"))
+	}
+
+	for _, apply := range options {
+		if apply == nil {
+			continue
+		}
+		if err := apply(&o); err != nil {
+			return nil, err
+		}
+	}
+	return &o, nil
 }
 
 // orderServers shuffles servers, so that clients spread over those that are equally near, and moves the ones on this
@@ -140,9 +153,9 @@ func (d *idleDialer) race(ctx context.Context, servers []string, timeout time.Du
 	return dialed{}, failure
 }
 
-// reach dials a server and waits for the first byte of its greeting. An accepted connection alone proves little: a
-// frozen server accepts connections too, and so does the near end of a tunnel. reach does not wait if the client must
-// speak first, as with WebSocket or a TLS handshake before the greeting.
+// reach dials a server and waits for its greeting. An accepted connection alone proves little: a frozen server accepts
+// connections too, and so does the near end of a tunnel. reach does not wait if the client must speak first, as with
+// WebSocket or a TLS handshake before the greeting.
 func (d *idleDialer) reach(ctx context.Context, index int, server string, timeout time.Duration) dialed {
 	r := dialed{index: index}
 	addr, greets := serverAddress(server)
@@ -158,8 +171,7 @@ func (d *idleDialer) reach(ctx context.Context, index int, server string, timeou
 	_ = r.conn.SetReadDeadline(connected.Add(path.Timeout(d.options.Timeout)))
 	defer context.AfterFunc(ctx, func() { _ = r.conn.Close() })()
 
-	r.greeting = make([]byte, 1)
-	_, r.err = io.ReadFull(r.conn, r.greeting)
+	r.greeting, r.err = d.readGreeting(r.conn)
 	if r.err != nil {
 		_ = r.conn.Close()
 	}

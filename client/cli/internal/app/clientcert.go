@@ -5,12 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"dht/client/internal/transport"
 	"dht/configs"
 )
 
@@ -21,34 +21,22 @@ import (
 // A node's own NATS server never requests a certificate.
 func ClientCertificate() nats.Option {
 	certFile, keyFile := os.Getenv("NATS_CERT"), os.Getenv("NATS_KEY")
+	load := func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		return certificateFor(request, certFile, keyFile)
+	}
 
 	return func(o *nats.Options) error {
-		unset := certFile == "" && keyFile == ""
-		if unset || !ownTLSConfig(o) {
+		switch {
+		case certFile == "" && keyFile == "":
 			return nil
+		case o.TLSConfig == nil:
+			return transport.TLSIfRequired(&tls.Config{MinVersion: tls.VersionTLS12, GetClientCertificate: load})(o)
 		}
 
-		o.TLSConfig.GetClientCertificate = func(request *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-			return certificateFor(request, certFile, keyFile)
-		}
+		o.TLSConfig = o.TLSConfig.Clone() // direct connections to nodes share the original
+		o.TLSConfig.GetClientCertificate = load
 		return nil
 	}
-}
-
-// ownTLSConfig gives o a TLS configuration that nothing else uses. It returns false if that would switch TLS on.
-func ownTLSConfig(o *nats.Options) bool {
-	if o.TLSConfig != nil {
-		o.TLSConfig = o.TLSConfig.Clone()
-		return true
-	}
-
-	// Over WebSocket, the NATS library uses TLS whenever it has a configuration.
-	if slices.ContainsFunc(o.Servers, func(url string) bool { return strings.HasPrefix(url, "ws://") }) {
-		return false
-	}
-	o.TLSConfig = &tls.Config{MinVersion: tls.VersionTLS12}
-	o.ReconnectJitterTLS = o.ReconnectJitter // or the mere configuration would delay reconnects without TLS
-	return true
 }
 
 // certificateFor loads the client certificate, and checks it against the server's request. The server would check it
