@@ -19,9 +19,21 @@ const (
 	barCells = 20
 )
 
-// watchChange shows the progress of the change to the given epoch until it is complete. It returns the cluster's epoch
+// allKeysMoved is the verdict on a complete change that has given up no keys.
+const allKeysMoved = "Every key is where it belongs."
+
+// watchChange shows the progress of the change to the given epoch, and says when it is complete.
+func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64) error {
+	if _, err := showProgress(ctx, a, c, epoch); err != nil {
+		return err
+	}
+	a.Notef(allKeysMoved)
+	return nil
+}
+
+// showProgress shows the progress of the change to the given epoch until it is complete. It returns the cluster's epoch
 // by then.
-func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64) (uint64, error) {
+func showProgress(ctx context.Context, a *app.App, c *client.Client, epoch uint64) (uint64, error) {
 	show := a.StatusLine()
 	advised := map[string]bool{}
 	reached, err := pollChange(ctx, c, epoch, func(p monitor.Progress) {
@@ -39,11 +51,8 @@ func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64
 	})
 
 	show("")
-	switch {
-	case ctx.Err() != nil:
+	if err != nil && ctx.Err() != nil {
 		a.Notef("The change continues in the background. Run dht top to see its progress.")
-	case err == nil:
-		a.Notef("Every key is where it belongs.")
 	}
 	return reached, err
 }
