@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -85,6 +86,21 @@ func TestRun_CtrlCEndsARestartedProgram(t *testing.T) {
 	_ = s.cmd.Wait()
 	if s.cmd.ProcessState.ExitCode() != 1 {
 		t.Errorf("got %v, want the exit status 1", s.cmd.ProcessState)
+	}
+}
+
+// Only the sender of a SIGTERM limits the wait for the program, so dht run says why it has not exited.
+func TestRun_NamesAProgramThatIgnoresItsStop(t *testing.T) {
+	c := newLockCluster(t)
+	r := c.runRestarting(`trap '' TERM; echo "start $A" >> log; until [ -e release ]; do sleep 0.05; done`)
+
+	_ = r.cmd.Process.Signal(syscall.SIGTERM)
+	c.await("stderr", "still waiting for sh to exit, 10s after its SIGTERM")
+	c.touch("release")
+	r.wantExit(0, "start 1\n")
+
+	if n := strings.Count(c.file("stderr"), "still waiting"); n != 1 {
+		t.Errorf("the warning was printed %d times, want once", n)
 	}
 }
 
