@@ -24,7 +24,23 @@ import (
 //  3. If the records still have the noted versions, the writes have had no effect, and never will.
 //
 // In any other case a Recall does nothing. See "Recalling a forwarded write" in docs/design/replication.md for the
-// safety argument.
+// safety argument. These cases need more:
+//
+//   - The key was absent, and the write's value has been deleted and purged since. See maxRecallAge.
+//   - The fence is a tombstone, and is purged. The write also has its ordinary cutoff, and a purge needs its
+//     coordinator to run.
+//   - A rollback restores a version. That is the version from before the intent, so it still shows an earlier write. A
+//     locked key is not recalled.
+//   - A write keeps its version. Only the raw writes of transactions do, and they are not recalled. A write that
+//     changes nothing may be repeated.
+//   - The map changes to one copy, which has no ballots. A write with Until is refused there. So is a rename, and no
+//     write at level one gets an Until.
+//   - A pipeline must keep its order. Only its sole message to a node is recalled, as a whole. If one request is late,
+//     so are the later ones for its key.
+//   - A transaction was sent to its coordinator. Its write or its locks carry Until, and all keys that it may write are
+//     fenced. Scripts, watches and groups are not recalled, and a transaction too large to lock is handed back.
+//   - A node runs 0.8.0 or older, or has not been heard since the start. Nothing is recalled, unless that node stores
+//     nothing under every map in use: Until passes only between owners.
 type Recall struct {
 	Until events.Version // that the writes must have; see [events.Request.Until]
 
