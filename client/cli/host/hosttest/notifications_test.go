@@ -133,8 +133,13 @@ func TestKeyspaceNotifications_InOrderWithoutLoss(t *testing.T) {
 		for i := range keys {
 			key := fmt.Sprint("l", i)
 			writer.do("SET "+key+" 1", "DEL "+key, "SET "+key+" 2")
+
+			// The feed measures silence on the boot clock, which is real, and heartbeats need virtual time to pass.
+			// On a slow machine, all writes in one virtual instant would be a true silence of seconds.
+			if i%5 == 4 {
+				time.Sleep(time.Second)
+			}
 		}
-		time.Sleep(time.Second)
 		writer.do("SET l-end 1")
 
 		last := map[string]string{}
