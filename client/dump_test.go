@@ -225,11 +225,14 @@ func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 	for name, tt := range map[string]struct {
 		answer events.Answer
 		want   map[string]string
-		errors int
+		errors int // if there are any, all gets have the answer, and not only the first
 	}{
 		"deleted":       {events.Answer{Status: events.StatusDeleted, Owner: 1}, nil, 0},
 		"absent":        {events.Answer{Status: events.StatusAbsent, Owner: 1}, nil, 0},
 		"damaged":       {events.Answer{Status: events.StatusError, Code: events.ErrCorrupt}, nil, 1},
+		"damaged once":  {events.Answer{Status: events.StatusError, Code: events.ErrCorrupt}, stored, 0},
+		"moved away":    {events.Answer{Status: events.StatusNotStored}, stored, 0},
+		"not moved yet": {events.Answer{Status: events.StatusAbsent, Owner: 1, AlsoAsk: []string{"mac"}}, stored, 0},
 		"locked":        {events.Answer{Status: events.StatusError, Code: events.ErrBusy}, stored, 0},
 		"moving here":   {moving, stored, 0},
 		"a former copy": {events.Answer{Status: events.StatusFound, Value: []byte("old")}, stored, 0},
@@ -244,7 +247,7 @@ func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 			tt.answer.Node = "linux"
 			var answered atomic.Bool
 			bus.setForge(func(op events.Op, _ string) []string {
-				if op != events.OpGet || answered.Swap(true) {
+				if op != events.OpGet || answered.Swap(tt.errors == 0) {
 					return nil
 				}
 				return []string{string(events.AppendAnswers(nil, tt.answer))}
@@ -254,6 +257,38 @@ func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A dump that rescues the keys of a broken cluster keeps a value that no get can confirm, and fails.
+func TestClient_DumpKeepsAValueThatMayBeOutdated(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "mac"}
+		cl := newClient(t, bus, client.Options{})
+		if _, err := cl.Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
+			t.Fatal(err)
+		}
+
+		moving := events.Answer{Node: "linux", Status: events.StatusFound, Value: []byte("v"), Owner: 1, AlsoAsk: []string{"mac"}}
+		bus.setForge(func(op events.Op, _ string) []string {
+			if op != events.OpGet {
+				return nil
+			}
+			return []string{string(events.AppendAnswers(nil, moving))}
+		})
+
+		var values []string
+		var failed error
+		for item, err := range cl.Dump(t.Context(), "", []byte("l")) {
+			failed = errors.Join(failed, err)
+			if err == nil {
+				values = append(values, string(item.Value))
+			}
+		}
+		if !slices.Equal(values, []string{"v"}) || !errors.Is(failed, events.ErrOwnerOffline) {
+			t.Errorf("the dump has %q and the error %v, want the value and owner-offline", values, failed)
+		}
+	})
 }
 
 // An empty dump without an error would replace the last backup.

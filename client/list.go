@@ -53,8 +53,9 @@ func (c *Client) nodeNames(ctx context.Context, node string) ([]string, error) {
 // List yields the live keys of the cluster that begin with prefix, in byte order. Each key appears once, with all
 // nodes that hold it.
 //
-// The listing is complete if a majority of the owners of each possible key with prefix answer. Otherwise List yields
-// the keys that it could find, followed by an [events.ErrOwnerOffline] for each needed node that did not answer.
+// The listing is complete if a majority of the owners of each possible key with prefix answer, even if the cluster
+// changes meanwhile. Otherwise List yields the keys that it could find, followed by an [events.ErrOwnerOffline] for
+// each needed node that did not answer.
 //
 // A key that only some of its owners hold is verified with a get. If that fails the key is listed, although it may
 // have been deleted.
@@ -106,25 +107,33 @@ type Fault struct {
 // Page returns one page of keys, querying the nodes concurrently. A node that does not answer is reported in
 // [Page.Faults]. If every queried node fails and there are no keys, Page returns the first fault as its error.
 func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
-	if l.Once {
-		lister, err := newLister(ctx, c, l.Prefix)
-		if err != nil {
+	if l.Node != "" && !l.Once {
+		if _, err := c.nodeNames(ctx, l.Node); err != nil {
 			return Page{}, err
 		}
-		return lister.distinctPage(ctx, l)
+		page := nodeLister{c, l.Node}.page(ctx, l)
+		return checkPage(ctx, page, page.Faults, 1)
 	}
 
-	names, err := c.nodeNames(ctx, l.Node)
+	lister, err := newLister(ctx, c, l.Prefix)
 	if err != nil {
 		return Page{}, err
 	}
-	page := combinedPage(ctx, c, names, l)
+	list := lister.copiesPage
+	if l.Once {
+		list = lister.distinctPage
+	}
+	page := list(ctx, l)
+	return checkPage(ctx, page, lister.faults, len(lister.names))
+}
 
+// checkPage returns page, unless ctx is done, or the page is empty because all of the given number of nodes have failed.
+func checkPage(ctx context.Context, page Page, faults []Fault, nodes int) (Page, error) {
 	if err := contextErr(ctx); err != nil {
 		return Page{}, err
 	}
-	if len(page.Faults) == len(names) && len(page.Keys) == 0 {
-		return Page{}, page.Faults[0].Err
+	if len(faults) == nodes && len(page.Keys) == 0 {
+		return Page{}, faults[0].Err
 	}
 	return page, nil
 }

@@ -1,10 +1,7 @@
 package client
 
 import (
-	"bytes"
 	"context"
-	"slices"
-	"sync"
 
 	"dht/events"
 	"dht/events/quorum"
@@ -69,47 +66,4 @@ func (n nodeLister) page(ctx context.Context, l Listing) (p Page) {
 		p.Faults = []Fault{{n.node, quorum.Refusal(last)}}
 	}
 	return p
-}
-
-// combinedPage returns one page of the keys of the named nodes.
-func combinedPage(ctx context.Context, c *Client, names []string, l Listing) Page {
-	pages := make([]Page, len(names))
-	var wait sync.WaitGroup
-	for i, name := range names {
-		wait.Go(func() { pages[i] = nodeLister{c, name}.page(ctx, l) })
-	}
-	wait.Wait()
-	return combinePages(pages, l.Limit)
-}
-
-// combinePages combines the pages of several nodes. If a node has more keys, those beyond the last key of its page are
-// unknown. The result therefore ends at the lowest such last key.
-func combinePages(pages []Page, limit int) (combined Page) {
-	// end is the last key to return, or nil to return all.
-	var end []byte
-	for _, p := range pages {
-		combined.Keys = append(combined.Keys, p.Keys...)
-		combined.Faults = append(combined.Faults, p.Faults...)
-		if n := len(p.Keys); p.More && n > 0 && (end == nil || bytes.Compare(p.Keys[n-1].Key, end) < 0) {
-			end = p.Keys[n-1].Key
-		}
-	}
-
-	// The limit may end the page earlier. It cuts at a key, so that the copies of that key stay together.
-	slices.SortStableFunc(combined.Keys, func(a, b Key) int { return bytes.Compare(a.Key, b.Key) })
-	if n := len(combined.Keys); limit > 0 && n > limit && (end == nil ||
-		bytes.Compare(combined.Keys[limit-1].Key, end) < 0) {
-		end = combined.Keys[limit-1].Key
-	}
-
-	if end == nil {
-		return combined
-	}
-
-	cut := slices.IndexFunc(combined.Keys, func(k Key) bool { return bytes.Compare(k.Key, end) > 0 })
-	if cut >= 0 {
-		combined.Keys = combined.Keys[:cut]
-	}
-	combined.More = cut >= 0 || slices.ContainsFunc(pages, func(p Page) bool { return p.More })
-	return combined
 }

@@ -12,6 +12,7 @@ import (
 	"dht/events"
 	"dht/nodes/database"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/redis/redistest"
 )
 
@@ -203,5 +204,29 @@ func TestSize_OfDatabase(t *testing.T) {
 		second.Do(events.OpAccept, []events.Request{accept}, func([]events.Answer) { close(stored) })
 		<-stored
 		v.want("DBSIZE", ":6501\r\n")
+	}
+}
+
+// A node that has slept through a join lists the keys of the new node too.
+func TestKeys_UnderAnOutdatedMap(t *testing.T) {
+	t.Parallel()
+	before := nodetest.Three(1, 1)
+	before.Nodes = []events.Member{{Name: "linux", Rule: `prefix "l"`}, {Name: "mac", Rule: "otherwise"}}
+	for command, want := range map[string]string{
+		"KEYS *": "*1\r\n$2\r\na1\r\n",
+		"SCAN 0": "*2\r\n$1\r\n0\r\n*1\r\n$2\r\na1\r\n",
+		"DBSIZE": ":1\r\n",
+	} {
+		c := nodetest.NewCluster(t, nodetest.Three(2, 1))
+		stored := make(chan events.Status, 1)
+		put := events.Request{Key: []byte("a1"), Value: []byte("v"), Version: events.NewClock(c.Now).Next()}
+		c.Nodes["android"].Do(events.OpPut, []events.Request{put}, func(a []events.Answer) { stored <- a[0].Status })
+		if got := <-stored; got != events.StatusStored {
+			t.Fatalf("android answers %s", got)
+		}
+
+		c.Nodes["linux"] = nodetest.NewCluster(t, before).Nodes["linux"]
+		s := serve(t, c, redistest.Options{Timeout: needs.Patience})
+		connect(t, s.addr("linux")).want(command, want)
 	}
 }

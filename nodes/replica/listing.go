@@ -38,9 +38,11 @@ func (n *nodeUnderMap) keys(r *events.Request) []events.Answer {
 		return []events.Answer{n.countKeys(r)}
 	}
 
-	keys, more, err := n.listPage(r, limit)
+	// Keys may remain on the nodes in AlsoAsk, so the client must list them too. They are noted first, because a node
+	// may hand over its last keys just after the store has been read.
 	last := n.answer("")
-	last.AlsoAsk = n.members.View().StillHolding // keys may remain on these nodes, so the client must list them too
+	last.AlsoAsk = n.members.View().StillHolding
+	keys, more, err := n.listPage(r, limit)
 	if err != nil {
 		last = n.Refuse(fmt.Errorf("list keys: %w", err))
 	}

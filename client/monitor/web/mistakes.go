@@ -20,6 +20,7 @@ type Operation struct {
 	RestoreTo  int64         `json:"restore_to"`
 	End        int64         `json:"end"`
 	Superseded bool          `json:"superseded,omitempty"`
+	Incomplete string        `json:"incomplete,omitempty"`
 }
 
 func encodeOperation(op client.Operation) Operation {
@@ -31,6 +32,7 @@ func encodeOperation(op client.Operation) Operation {
 		RestoreTo:  op.RestoreTo.UnixMilli(),
 		End:        op.End.UnixMilli(),
 		Superseded: op.Superseded,
+		Incomplete: encodeError(op.Incomplete),
 	}
 
 	// If the author is a dht command, an undo needs no list of keys: it finds that command's keys in history, by their
@@ -67,6 +69,7 @@ func (op Operation) decode() (client.Operation, error) {
 		RestoreTo:  time.UnixMilli(op.RestoreTo),
 		End:        time.UnixMilli(op.End),
 		Superseded: op.Superseded,
+		Incomplete: decodeError(op.Incomplete),
 	}
 	for _, b := range op.Bursts {
 		burst, err := b.decode()

@@ -2,6 +2,7 @@ package web
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -42,26 +43,45 @@ type Burst struct {
 	Steady    bool               `json:"steady,omitempty"`
 	Partial   bool               `json:"partial,omitempty"`
 	Pooled    bool               `json:"pooled,omitempty"`
+
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 func encodeBurst(b client.Burst) Burst {
 	login, operation := b.Author.Columns()
 	return Burst{
-		Author:    b.Author,
-		Login:     login,
-		Operation: operation,
-		Action:    b.Action,
-		Count:     b.Count,
-		Prefix:    b.Prefix,
-		Keys:      b.Keys,
-		RestoreTo: b.RestoreTo.UnixMilli(),
-		End:       b.End.UnixMilli(),
-		Expiring:  b.Expiring,
-		Rewritten: b.Rewritten,
-		Steady:    b.Steady,
-		Partial:   b.Partial,
-		Pooled:    b.Pooled,
+		Author:     b.Author,
+		Login:      login,
+		Operation:  operation,
+		Action:     b.Action,
+		Count:      b.Count,
+		Prefix:     b.Prefix,
+		Keys:       b.Keys,
+		RestoreTo:  b.RestoreTo.UnixMilli(),
+		End:        b.End.UnixMilli(),
+		Expiring:   b.Expiring,
+		Rewritten:  b.Rewritten,
+		Steady:     b.Steady,
+		Partial:    b.Partial,
+		Pooled:     b.Pooled,
+		Incomplete: encodeError(b.Incomplete),
 	}
+}
+
+// encodeError returns the text of err, or "" if it is nil.
+func encodeError(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}
+
+// decodeError is the inverse of encodeError.
+func decodeError(text string) error {
+	if text == "" {
+		return nil
+	}
+	return errors.New(text)
 }
 
 // decode validates a burst that a client has sent back.
@@ -76,17 +96,18 @@ func (b Burst) decode() (client.Burst, error) {
 	}
 
 	return client.Burst{
-		Author:    b.Author,
-		Action:    b.Action,
-		Count:     b.Count,
-		Prefix:    b.Prefix,
-		Keys:      b.Keys,
-		RestoreTo: time.UnixMilli(b.RestoreTo),
-		End:       time.UnixMilli(b.End),
-		Expiring:  b.Expiring,
-		Rewritten: b.Rewritten,
-		Partial:   b.Partial,
-		Pooled:    b.Pooled,
+		Author:     b.Author,
+		Action:     b.Action,
+		Count:      b.Count,
+		Prefix:     b.Prefix,
+		Keys:       b.Keys,
+		RestoreTo:  time.UnixMilli(b.RestoreTo),
+		End:        time.UnixMilli(b.End),
+		Expiring:   b.Expiring,
+		Rewritten:  b.Rewritten,
+		Partial:    b.Partial,
+		Pooled:     b.Pooled,
+		Incomplete: decodeError(b.Incomplete),
 	}, nil
 }
 

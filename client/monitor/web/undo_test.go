@@ -2,10 +2,13 @@ package web_test
 
 import (
 	"encoding/json"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"dht/client"
 	"dht/client/dhttest"
 	"dht/client/internal/transport"
 	"dht/client/monitor/web"
@@ -50,5 +53,41 @@ func TestRestore_TwoSteps(t *testing.T) {
 			t.Fatalf("the undo of %q: got %s, want two steps", author, reply.body)
 		}
 		p.request("POST", "/v1/restore/apply?id="+preview.ID, nil)
+	}
+}
+
+// A list that lacks a node marks its entries, and their undos report that, even if the node has returned since.
+func TestRestore_UndoOfAnIncompleteEntry(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.History = time.Hour })
+	c := cluster.Client()
+	p := newPage(t, func(b *web.Backend) { b.Client = c })
+	_, err := c.Checkpoint(t.Context())
+	must(t, err)
+	ctx := client.WithOperation(t.Context(), "import")
+	for i := range 20 {
+		_, err := c.Put(ctx, fmt.Append(nil, "k/", i), []byte("wrong"))
+		must(t, err)
+	}
+
+	cluster.Nodes[1].Stop()
+	var list web.RecentChanges
+	p.request("GET", "/v1/changes?mistakes=true", nil).json(t, &list)
+	if len(list.Mistakes) != 1 {
+		t.Fatalf("got %+v, want one mistake", list)
+	}
+	cluster.Nodes[1].Start()
+
+	for _, undo := range []web.RestoreRequest{{Mistake: &list.Mistakes[0]}, {Undo: &list.Bursts[0]}} {
+		request, err := json.Marshal(undo)
+		must(t, err)
+		var preview web.RestorePreview
+		reply := p.request("POST", "/v1/restore/preview", request)
+		reply.json(t, &preview)
+		if !strings.Contains(preview.Incomplete, "may be incomplete without the history of") {
+			t.Errorf("got %s, want a warning", reply.body)
+		}
 	}
 }

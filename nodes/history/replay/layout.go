@@ -20,12 +20,17 @@ type layout []*placement.Map
 //
 // A map is included if any node may have used it before t. It is left out again if some node had certainly finished
 // with it at least [history.Precision] before t.
-func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster) {
+func mapsAt(layouts map[string][]history.Layout, t int64) []events.Cluster {
+	return mapsDuring(layouts, t, t)
+}
+
+// mapsDuring is like [mapsAt] for all times of a period.
+func mapsDuring(layouts map[string][]history.Layout, from, to int64) (used []events.Cluster) {
 	byEpoch := map[uint64]events.Cluster{}
 	oldest := uint64(0)
 	for _, changes := range layouts {
 		for _, l := range changes {
-			if l.Earliest >= t || len(l.Maps) == 0 {
+			if l.Earliest >= to || len(l.Maps) == 0 {
 				continue
 			}
 
@@ -36,7 +41,7 @@ func mapsAt(layouts map[string][]history.Layout, t int64) (used []events.Cluster
 				byEpoch[m.Epoch] = m
 				needed = min(needed, m.Epoch)
 			}
-			if l.Latest <= t-precision {
+			if l.Latest <= from-precision {
 				oldest = max(oldest, needed)
 			}
 		}

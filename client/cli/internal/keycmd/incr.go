@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"dht/client/cli/internal/app"
+	"dht/client/internal/past"
 )
 
 // Incr returns the incr command.
@@ -40,7 +41,7 @@ func incr(ctx context.Context, a *app.App, key []byte, step int64) error {
 	}
 	defer c.Close()
 
-	sum, result, err := c.Add(ctx, key, step)
+	sum, result, err := c.Add(past.ForOneKey(ctx), key, step)
 	if err != nil {
 		return err
 	}

@@ -180,7 +180,7 @@ function previewed(preview) {
     el('p', { class: 'headline' }, id ? `This will ${listed(planned)}.` : nothing),
     skipped.length && el('p', { class: 'hint' }, `Left alone: ${listed(skipped)}.`),
     empty && el('p', { class: 'hint' }, 'No such keys existed at that time, and none exist now.'),
-    incomplete && el('p', { class: 'notice' }, `Some keys cannot be restored: ${legible(incomplete)}`),
+    incomplete && el('p', { class: 'notice' }, `Some keys may not be restored: ${legible(incomplete)}`),
     incomplete && el('p', { class: 'hint' },
       'Start the nodes that are down, and try again. Or open such a key, and choose a value in its History.'),
     skew > MAX_SKEW && el('p', { class: 'notice' },
