@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/events/util/prose"
 )
 
 // This file finds the operation that dht undo reverts; see [client.Operation]. An operation is the writes of one
@@ -51,6 +53,10 @@ func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o cl
 	op := search.Find(id)
 	if op == nil {
 		noteListGaps(a, search.RecentChanges)
+		if missing := slices.Sorted(maps.Keys(search.Missing)); len(missing) > 0 {
+			return nil, fmt.Errorf("%w: history has no operation %s without %s; repeat the command when all nodes are up, "+
+				"or list what can be undone now with dht undo", events.ErrRefused, id, prose.List(missing))
+		}
 		return nil, fmt.Errorf("%w: history has no operation %s; list them again with dht undo", events.ErrRefused, id)
 	}
 
