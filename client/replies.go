@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"dht/events"
+	"dht/events/membership"
 	"dht/nodes/placement"
 )
 
@@ -89,7 +90,7 @@ func parseInfo(reply []byte) (info events.Info, m *placement.Map, err error) {
 		return info, nil, fmt.Errorf("cluster map of %s: %w", info.Node, err)
 	}
 
-	if m.ID() != info.Map || !slices.Contains(involvedNodes(info), info.Node) {
+	if m.ID() != info.Map || !slices.Contains(membership.Involved(&info), info.Node) {
 		return info, nil, fmt.Errorf("%w: %s reports map %s, but is not a member of it",
 			events.ErrUnreachable, info.Node, info.Map)
 	}

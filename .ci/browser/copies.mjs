@@ -91,7 +91,7 @@ async function damage(screen, cluster) {
   await screen.page.reload()
   await screen.card('mac', 'damaged data')
   await screen.shows('#link', 'damaged data')
-  await screen.shows('#verdict', 'Keys are unavailable, because the data of mac is damaged.')
+  await screen.shows('#verdict', 'Keys may be unreadable, because the data of mac is damaged.')
 }
 
 // verdict checks the view with mac down: the keys stay on a phone's first screen, and advice takes a click.

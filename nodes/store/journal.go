@@ -74,8 +74,8 @@ type corruption struct {
 	places  []string                 // for messages
 }
 
-// fsckAdvice ends the errors about damage.
-const fsckAdvice = "run dht fsck while the node is stopped"
+// fsckAdvice ends the errors about damage. A running node may have the last good copy of some keys in memory.
+const fsckAdvice = "follow dht doctor before you stop the node for dht fsck"
 
 // Name describes the journal's location: a directory path, or "stream" and a name.
 func (j *Journal) Name() string { return j.name }

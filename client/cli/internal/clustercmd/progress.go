@@ -24,19 +24,18 @@ const allKeysMoved = "Every key is where it belongs."
 
 // watchChange shows the progress of the change to the given epoch, and says when it is complete.
 func watchChange(ctx context.Context, a *app.App, c *client.Client, epoch uint64) error {
-	if _, err := showProgress(ctx, a, c, epoch); err != nil {
+	if err := showProgress(ctx, a, c, epoch); err != nil {
 		return err
 	}
 	a.Notef(allKeysMoved)
 	return nil
 }
 
-// showProgress shows the progress of the change to the given epoch until it is complete. It returns the cluster's epoch
-// by then.
-func showProgress(ctx context.Context, a *app.App, c *client.Client, epoch uint64) (uint64, error) {
+// showProgress shows the progress of the change to the given epoch until it is complete.
+func showProgress(ctx context.Context, a *app.App, c *client.Client, epoch uint64) error {
 	show := a.StatusLine()
 	advised := map[string]bool{}
-	reached, err := pollChange(ctx, c, epoch, func(p monitor.Progress) {
+	err := pollChange(ctx, c, epoch, func(p monitor.Progress) {
 		for _, name := range p.Down {
 			if !advised[name] {
 				show("")
@@ -54,7 +53,7 @@ func showProgress(ctx context.Context, a *app.App, c *client.Client, epoch uint6
 	if err != nil && ctx.Err() != nil {
 		a.Notef("The change continues in the background. Run dht top to see its progress.")
 	}
-	return reached, err
+	return err
 }
 
 // adviseOnDown explains how to complete a change that waits for the named node, which is down. It returns false, and
@@ -74,20 +73,19 @@ func adviseOnDown(ctx context.Context, a *app.App, c *client.Client, name string
 }
 
 // pollChange calls show with the progress of the change to the given epoch, until a member reports that it is complete.
-// It returns the epoch of that report.
-func pollChange(ctx context.Context, c *client.Client, epoch uint64, show func(monitor.Progress)) (uint64, error) {
+func pollChange(ctx context.Context, c *client.Client, epoch uint64, show func(monitor.Progress)) error {
 	var pace monitor.Pace
 	for {
 		change, err := c.Moving(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return 0, context.Cause(ctx)
+			return context.Cause(ctx)
 		case err != nil && !errors.Is(err, events.ErrUnreachable):
-			return 0, err
+			return err
 		case err != nil, change.Map.Epoch < epoch: // a node that has missed the change knows nothing about it
 			show(monitor.Progress{Text: "Waiting for an answer from a node that has the new cluster map"})
 		case len(change.Left) == 0:
-			return change.Map.Epoch, nil
+			return nil
 		default:
 			var progress monitor.Progress
 			progress, pace = pace.Next(change, time.Now())

@@ -16,10 +16,10 @@ func TestPollChange_IgnoresAnEarlierMap(t *testing.T) {
 	defer cancel()
 	stopWaiting := func(monitor.Progress) { cancel() }
 
-	if _, err := pollChange(t.Context(), c, 1, func(monitor.Progress) {}); err != nil {
+	if err := pollChange(t.Context(), c, 1, func(monitor.Progress) {}); err != nil {
 		t.Errorf("the change to epoch 1: got %v, want it to be complete", err)
 	}
-	if _, err := pollChange(ctx, c, 2, stopWaiting); !errors.Is(err, context.Canceled) {
+	if err := pollChange(ctx, c, 2, stopWaiting); !errors.Is(err, context.Canceled) {
 		t.Errorf("the change to epoch 2: got %v, want a wait", err)
 	}
 }

@@ -1,0 +1,121 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/events/membership"
+	"dht/events/util/prose"
+	"dht/events/util/sleep"
+	"dht/nodes/placement"
+)
+
+// departure is a change of the map that a command waits for. A script may wipe the removed nodes once the command has
+// succeeded, and other commands may change the cluster meanwhile. So success needs evidence; see [departure.verdict].
+type departure struct {
+	removed  []string            // the nodes that the command removes, also those that are down
+	before   []client.NodeStatus // the status before the change
+	applied  *placement.Map      // the map that lacks them
+	loseKeys bool                // the command has --lose-keys
+}
+
+// errNoEvidence means that the status does not show yet whether the removed nodes are still needed.
+var errNoEvidence = errors.New("the change is not known to be complete")
+
+// awaitDeparture waits until the change is complete, and prints its verdict.
+func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, d departure) error {
+	if len(d.removed) == 0 {
+		return watchChange(ctx, a, c, d.applied.Epoch())
+	}
+
+	for {
+		if err := showProgress(ctx, a, c, d.applied.Epoch()); err != nil {
+			return err
+		}
+		after, err := c.Status(ctx)
+		if err != nil && !errors.Is(err, events.ErrUnreachable) {
+			return err
+		}
+
+		lines, err := d.verdict(after)
+		for _, line := range lines {
+			a.Notef("%s", line)
+		}
+		if !errors.Is(err, errNoEvidence) {
+			return err
+		}
+		_ = sleep.For(ctx, pollInterval) // showProgress reports an interrupt
+	}
+}
+
+// verdict returns what to tell the user, given the status after the wait. It succeeds only if all of these hold:
+//
+//   - Each removed node was a member or leaving.
+//   - The newest map lacks it.
+//   - A member knows which nodes still have keys to hand over, and no member that answers waits for it.
+//   - No keys were given up meanwhile, except by this command's --lose-keys.
+func (d departure) verdict(after []client.NodeStatus) (lines []string, err error) {
+	var newest events.Cluster
+	for _, n := range after {
+		if n.Info.Earlier != nil && n.Info.Cluster.Epoch > newest.Epoch {
+			newest = n.Info.Cluster
+		}
+	}
+	if newest.Epoch < d.applied.Epoch() {
+		return nil, errNoEvidence
+	}
+
+	for _, name := range d.removed {
+		involves := func(n client.NodeStatus) bool { return slices.Contains(membership.Involved(&n.Info), name) }
+		switch {
+		case !slices.ContainsFunc(d.before, involves):
+			return nil, fmt.Errorf("%w: the cluster has no node %q", events.ErrConfig, name)
+		case membership.Has(newest, name):
+			return nil, fmt.Errorf("%w: another command has added %s again: keep it running, and keep its data",
+				events.ErrRefused, name)
+		case slices.ContainsFunc(after, involves):
+			return nil, errNoEvidence
+		}
+	}
+
+	lost := soleHolders(d.before, d.applied, membership.GivenUp(newest, mapsInUse(d.before)))
+	if err := d.checkLoss(lost, newest); err != nil {
+		return nil, err
+	}
+
+	lines = []string{allKeysMoved}
+	if len(lost) > 0 {
+		lines[0] = "The change is complete. Keys that were only on " + prose.List(lost) +
+			" are gone: load a dump with --missing."
+	}
+	for _, name := range d.removed {
+		if d.applied.Lost(name) != d.applied.Epoch() { // otherwise it is down or unavailable already
+			lines = append(lines, "You can now stop "+name+".")
+		}
+	}
+	return lines, nil
+}
+
+// checkLoss returns an error unless the user has agreed to give up the nodes in lost, which may have had the only
+// copies of some keys.
+func (d departure) checkLoss(lost []string, newest events.Cluster) error {
+	isUnexpected := func(name string) bool {
+		byOthers := newest.Lost[name] > d.applied.Epoch()
+		return byOthers || (slices.Contains(d.removed, name) && !d.loseKeys)
+	}
+
+	switch {
+	case !slices.ContainsFunc(lost, isUnexpected):
+		return nil
+	case len(lost) == 1:
+		return fmt.Errorf("%w: another command has given %s up before all its keys had moved: "+
+			"keep its data directory, which dht dump --data reads", events.ErrRefused, lost[0])
+	}
+	return fmt.Errorf("%w: %s were given up before all their keys had moved: "+
+		"keep their data directories, which dht dump --data reads", events.ErrRefused, prose.List(lost))
+}
