@@ -200,6 +200,38 @@ func TestManual_Tokens(t *testing.T) {
 	checkSecretsStayed(t, machines)
 }
 
+// TestManual_Paper follows the guide's recipe for the original design, and checks where the keys are.
+func TestManual_Paper(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	lines := manualCommands(t, "machines.md", "A Linux box, a Mac and a phone", 11)
+	_, machines := addMachines(t, "linux", "mac", "android")
+	machines["android"].Set(hosts.Link{DialsOnly: true})
+
+	var invite, last *process
+	for _, line := range lines {
+		m := machines[line[1]]
+		switch command := strings.Replace(line[2], "192.168.1.5", m.Addr().String(), 1); {
+		case command == "dht node":
+			m.start(t, command).await(readyPattern)
+		case strings.HasPrefix(command, "dht invite"):
+			invite = m.start(t, command)
+		case command == "dht join TOKEN":
+			m.start(t, "dht join "+invite.token())
+			if output := invite.wait(true).output(); strings.Contains(output, "v0.3.0") {
+				t.Errorf("a new cluster gets advice about an old release:\n%s", output)
+			}
+		default:
+			last = m.start(t, command).wait(true)
+		}
+	}
+
+	last.await(`(?m)^android\tgreeting\t`)
+	shares := machines["linux"].start(t, "dht rules home/cluster.toml").wait(true)
+	shares.await(`linux +md5 % 2 == 0 .*1/2.*\n.*mac +sha1 % 3 == 0 .*1/6.*\n.*android +otherwise .*1/3`)
+	machines["linux"].start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
+}
+
 // checkSecretsStayed checks that no private key or password is on more than one machine.
 func checkSecretsStayed(t *testing.T, machines map[string]machine) {
 	t.Helper()

@@ -20,10 +20,12 @@ const rulesExample = `  dht rules
 
 const applyHelp = `Apply the nodes, rules and copies of a cluster file to a running cluster.
 
+With --rule, only the rules of the named nodes change, also in your cluster
+file. The order of the nodes stays.
+
 The command shows which keys will move, asks for confirmation, and displays the
-progress. The cluster keeps serving. Nodes first copy keys to their new owners,
-then wait a few seconds and delete the old copies. More than half of the nodes
-must be up to begin a change. It completes once all affected nodes are up.
+progress. The cluster keeps serving. More than half of the nodes must be up to
+begin a change. It completes once all affected nodes are up.
 
 Start a new node with the new file before you apply it; the node waits until it
 is added. Keep a removed node running until the command says that it may be
@@ -48,7 +50,8 @@ run the same command again to see the progress.
 Without -c, the command connects to the addresses in FILE. If the CA that FILE
 names is missing, it uses your default cluster file.`
 
-const applyExample = `  dht rules --live > new.toml
+const applyExample = `  dht apply --rule 'linux=md5 % 2 == 0' --rule mac=otherwise
+  dht rules --live > new.toml
   dht apply new.toml --dry-run
   dht apply new.toml
   dht apply new.toml --yes --if-epoch 7`

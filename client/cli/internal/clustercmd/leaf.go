@@ -186,7 +186,7 @@ func (i *inviter) confineReturned(ctx context.Context, nodes []client.NodeStatus
 
 	// Write the new rule into the cluster file too. That needs the new map, and is skipped if it cannot be fetched.
 	if _, current, statusErr := app.StatusAndMap(ctx, i.client); err == nil && statusErr == nil {
-		i.noteRecorded(setup.Record(i.config.File, i.node, i.certificate, current))
+		noteRecorded(i.a, i.config.File, setup.Record(i.config.File, i.node, i.certificate, current))
 	}
 
 	if errors.Is(err, events.ErrRefused) || errors.Is(err, events.ErrConfig) { // it is back all the same
@@ -234,7 +234,7 @@ func (i *inviter) describeLeaf(ctx context.Context) {
 			"as a failed node while it is away.", warning, m.Copies(), name)
 	default:
 		i.a.Notef("%s %s stores a share of all keys, and counts as a failed node while it is away. To avoid that, "+
-			"once no node or client runs v0.3.0 or older, stop it and run: dht invite %[2]s --leaf", warning, name)
+			"run: dht apply --rule %[2]s=nothing", warning, name)
 	}
 
 	// Warn if a majority needs the vote of a leaf. That is so if the voters that accept connections are at most half of

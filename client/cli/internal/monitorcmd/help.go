@@ -86,14 +86,9 @@ Without --on, CMD runs for all events, and its stdin is empty for all but put.
 If CMD fails, the watch stops with its exit status.
 
 With --output, the value of KEY is written to FILE at the start and after each
-put. That implies --current, and waits for the first node, without a limit
-unless --wait gives one. FILE is replaced atomically, and only if it differs. It
-keeps its mode and owner, and a new one is private. Symbolic links are followed
-once, at the start; root follows only its own. If the key is deleted, FILE
-stays. CMD runs only after FILE has changed, and its failure is only a warning.
-
-Once FILE has been current, a failed write, as on a full disk, is a warning too.
-The watch tries again each second with the latest value, and then runs CMD.`
+put. That implies --current. FILE is replaced atomically, and keeps its mode and
+owner. CMD runs only after FILE has changed, and its failure is only a warning.
+For the details, see docs/reference/locks-and-watches.md.`
 
 const watchExample = `  dht watch user/
   dht watch config/ --current --values

@@ -2,11 +2,11 @@ package runcmd
 
 import (
 	"maps"
-	"runtime"
 	"slices"
 	"strings"
 
 	"dht/client"
+	"dht/client/cli/internal/environ"
 )
 
 // environment is what a program gets from the keys and from this process.
@@ -45,15 +45,7 @@ func (e environment) ignoredSince(earlier environment) []string {
 // hasName reports whether variable, which is NAME=VALUE, has the name.
 func hasName(variable string, name []byte) bool {
 	own, _, found := strings.Cut(variable, "=")
-	return found && len(own) == len(name) && nameOf([]byte(own)) == nameOf(name)
-}
-
-// nameOf returns the form in which the system compares the name of a variable. Windows ignores its case.
-func nameOf(name []byte) string {
-	if runtime.GOOS == "windows" {
-		return strings.ToUpper(string(name))
-	}
-	return string(name)
+	return found && len(own) == len(name) && environ.NameOf([]byte(own)) == environ.NameOf(name)
 }
 
 // changedNames returns the sorted names of the variables that differ between two lists.
