@@ -88,10 +88,15 @@ func (d departure) verdict(after []client.NodeStatus) (lines []string, err error
 		return nil, err
 	}
 
-	lines = []string{allKeysMoved}
-	if len(lost) > 0 {
-		lines[0] = "The change is complete. Keys that were only on " + prose.List(lost) +
-			" are gone: load a dump with --missing."
+	switch {
+	case len(lost) == 0:
+		lines = []string{allKeysMoved}
+	case len(lost) == 1:
+		lines = []string{"The change is complete. Keys that were only on " + lost[0] +
+			" are gone: load a dump with --missing."}
+	default: // at several copies, another node usually has every key
+		lines = []string{"The change is complete. Any writes that only " + prose.List(lost) +
+			" had are gone: if keys are missing, load a dump with --missing."}
 	}
 	for _, name := range d.removed {
 		if d.applied.Lost(name) != d.applied.Epoch() { // otherwise it is down or unavailable already

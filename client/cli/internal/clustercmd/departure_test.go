@@ -66,6 +66,10 @@ func TestDeparture_Verdict(t *testing.T) {
 			status{reporting(mapOf(6, 1, "ab", lost{"x": 2}))}, stop},
 		"one dead of three copies": {reporting(three), deadOfThree, false, status{reporting(deadOfThree)},
 			"Every key is where it belongs."},
+		"the second dead of three copies": {reporting(mapOf(2, 3, "abcx", lost{"y": 2}), three),
+			mapOf(3, 3, "abc", lost{"x": 3, "y": 2}), true, status{reporting(mapOf(3, 3, "abc", lost{"x": 3, "y": 2}))},
+			"The change is complete. Any writes that only x and y had are gone: if keys are missing, " +
+				"load a dump with --missing."},
 		"a second one follows": {reporting(three), deadOfThree, false,
 			status{reporting(mapOf(3, 3, "abc", lost{"x": 2, "y": 3}))}, "x and y were given up"},
 	} {
