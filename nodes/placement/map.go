@@ -170,10 +170,10 @@ func (m *Map) hash() uint64 {
 
 func (m *Map) gapError(key string) error {
 	if key == "" {
-		return fmt.Errorf("%w: these rules cannot be shown to cover every key: add a node with the rule otherwise",
+		return fmt.Errorf("%w: these rules cannot be shown to cover every key: give a node the rule otherwise",
 			events.ErrConfig)
 	}
-	return fmt.Errorf("%w: the rules leave keys unclaimed: no node would store %q; add a node with the rule otherwise",
+	return fmt.Errorf("%w: the rules leave keys unclaimed: no node would store %q; give a node the rule otherwise",
 		events.ErrConfig, key)
 }
 

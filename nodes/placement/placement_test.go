@@ -44,8 +44,8 @@ func TestParseRule_RoundTrip(t *testing.T) {
 
 func TestParseRule_ErrorsPointAtTheColumn(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                      "column 1: expected md5, sha1, sha256, sha512, xxh3, prefix or otherwise, found the end",
-		"md4 % 2 == 0":          `column 1: expected md5, sha1, sha256, sha512, xxh3, prefix or otherwise, found "md4"`,
+		"":                      "column 1: expected md5, sha1, sha256, sha512, xxh3, prefix, otherwise or nothing, found the end",
+		"md4 % 2 == 0":          `column 1: expected md5, sha1, sha256, sha512, xxh3, prefix, otherwise or nothing, found "md4"`,
 		"md5 2":                 `column 5: expected "%", found "2"`,
 		"md5 % x":               `column 7: expected a modulus, found "x"`,
 		"md5 % 0 == 0":          "column 7: a modulus here is 1 to 9223372036854775808, not 0",
@@ -302,7 +302,7 @@ func TestNew_RefusesBadMaps(t *testing.T) {
 	}{
 		"gap":       {cluster(1, "a: md5 % 2 == 0", "b: sha1 % 3 == 0"), `no node would store "`},
 		"tiny gap":  {cluster(1, "a: md5 % 1000 in 0..998"), `no node would store "`},
-		"unproven":  {cluster(1, "a: md5 % 9223372036854775808 in 1..9223372036854775807"), "add a node with the rule otherwise"},
+		"unproven":  {cluster(1, "a: md5 % 9223372036854775808 in 1..9223372036854775807"), "give a node the rule otherwise"},
 		"prefixes":  {cluster(1, `a: prefix "x"`), `no node would store "0"`},
 		"twice":     {cluster(1, "a: otherwise", "a: md5 % 2 == 0"), `two nodes are named "a"`},
 		"name":      {cluster(1, "A: otherwise"), `node name "A"`},

@@ -20,6 +20,7 @@ func parseRuleChanges(values []string) (ruleChanges, error) {
 	changes := ruleChanges{}
 	for _, value := range values {
 		node, rule, _ := strings.Cut(value, "=")
+		node = strings.TrimSpace(node)
 		// In "md5 % 2 == 0", the first = is part of a rule that lacks its node.
 		if node == "" || rule == "" || strings.HasPrefix(rule, "=") {
 			return nil, fmt.Errorf("%w--rule %q: name a node and its rule, as in --rule 'linux=md5 %% 2 == 0'",
