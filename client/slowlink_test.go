@@ -409,7 +409,13 @@ func TestBroadcast_NewClientReceivesALongValueOnce(t *testing.T) {
 	}
 	t.Parallel()
 	c := dhttest.NewCluster(t, 5, dhttest.Copies(3))
-	key, value := []byte("long"), make([]byte, 200_000)
+	for _, size := range []int{200_000, 40_000} { // at one copy, a broadcast would return the second
+		testLongValueArrivesOnce(t, c, size)
+	}
+}
+
+func testLongValueArrivesOnce(t *testing.T, c *dhttest.Cluster, size int) {
+	key, value := []byte("long"), make([]byte, size)
 	if _, err := c.Client().Put(t.Context(), key, value, client.Level(events.LevelAll)); err != nil {
 		t.Fatal(err)
 	}

@@ -4,8 +4,6 @@ package cli_test
 
 import (
 	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -104,29 +102,17 @@ func TestRun_NamesAProgramThatIgnoresItsStop(t *testing.T) {
 	}
 }
 
-// After SIGTERM to dht run, only a process that a shell had started before gets the late SIGTERM. A worker of another
-// program does not, and neither does the work that the shutdown starts.
+// After SIGTERM to dht run, no process gets one while its parent runs, even if that is a shell. It may be the work of a
+// task that the program is finishing, or of the shutdown itself.
 func TestRun_StopSparesTheWorkOfAShutdown(t *testing.T) {
 	c := newLockCluster(t)
-	shell, err := exec.LookPath("sh")
-	if err == nil { // by its name, this program is no shell
-		err = os.Symlink(shell, filepath.Join(c.dir, "server"))
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-
-	// The server is behind a script that passes nothing on. The script starts a backup when the stop begins.
 	c.dht("put", "app/WORK", `trap 'echo $0 terminated >> log; exit' TERM; : > $0
-		until [ -e release ]; do sleep 0.05; done; : > $0.done`)
-	c.dht("put", "app/SERVER", `trap 'echo server terminated >> log' TERM; sh -c "$WORK" worker &
-		until [ -e worker ]; do sleep 0.05; done; echo "start $A" >> log
-		until [ -e worker.done ]; do sleep 0.05; done`)
-	r := c.runRestarting(`trap 'sh -c "$WORK" backup' TERM; ./server -c "$SERVER" & wait; wait`)
+		until [ -e release ]; do sleep 0.05; done; echo finished >> log`)
+	r := c.runRestarting(`trap 'sh -c "$WORK" backup' TERM; sh -c "$WORK" task &
+		until [ -e task ]; do sleep 0.05; done; echo "start $A" >> log; wait; wait`)
 
 	_ = r.cmd.Process.Signal(syscall.SIGTERM)
-	c.await("log", "server terminated\n")
-	c.dht("get", "app/A") // gives the other processes time to log a signal
+	c.await("stderr", "still waiting for sh to exit")
 	c.touch("release")
-	r.wantExit(0, "start 1\nserver terminated\n")
+	r.wantExit(0, "start 1\nfinished\nfinished\n")
 }

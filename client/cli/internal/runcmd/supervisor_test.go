@@ -85,14 +85,14 @@ func TestSupervisor_Retries(t *testing.T) {
 	})
 }
 
-// A server whose script passes SIGTERM on must not get a second one within the time that a restart allows it. But
-// a server whose script does not must get one before docker stop kills it.
+// A server whose script passes SIGTERM on must not get a second one within the time that a restart allows it, nor ever
+// during a stop.
 func TestSupervisor_StopPolicy(t *testing.T) {
 	var s supervisor
 	if p := s.stopPolicy(changed); p.TerminateAllAfter < guard.KillAfter || p.PostponeKill != nil {
 		t.Errorf("a restart has %+v, want no SIGTERM before %v, and a limit", p, guard.KillAfter)
 	}
-	if p := s.stopPolicy(terminated); p.TerminateAllAfter >= 10*time.Second {
-		t.Errorf("after SIGTERM, descendants wait %v, want less than 10s", p.TerminateAllAfter)
+	if p := s.stopPolicy(terminated); p.TerminateAllAfter != guard.Never {
+		t.Errorf("after SIGTERM, descendants wait %v for their parents, want no limit", p.TerminateAllAfter)
 	}
 }
