@@ -3,6 +3,7 @@ package importer
 import (
 	"bufio"
 	"errors"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -87,7 +88,7 @@ func resemblesPairs(r *bufio.Reader) bool {
 	// Every complete line must have exactly one tab, and some line must not use it merely to align a setting. aligned
 	// matches a tab after a colon, = or comma; a tab before "= ", a comment or the end of the line; and a tab after the
 	// opening quote of a value.
-	aligned := compiled(`[:=,]\t|\t(= |#|$)|(=|: )\s*["'].*\t`) // a tab as other formats use it
+	aligned := regexp.MustCompile(`[:=,]\t|\t(= |#|$)|(=|: )\s*["'].*\t`) // a tab as other formats use it
 	found := false
 	for line := range strings.Lines(text[:strings.LastIndex(text, "\n")+1]) {
 		if strings.Count(line, "\t") != 1 || isSpace(line[0]) {

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"io"
+	"regexp"
 )
 
 // dumpNote matches the notes, such as "dumped 3 keys", that dht dump printed up to release 0.7.0. They became part of a
@@ -18,7 +19,9 @@ const dumpNote = `^(dumped \d+ keys?` +
 	`|warning: the dump is empty, because [^\n]*` +
 	`|(this is the cluster|no key begins with) "([^"\\]|\\.)*")\r*$`
 
-func isDumpNote(line []byte) bool { return compiled(dumpNote).Match(line) }
+var dumpNotePattern = regexp.MustCompile(dumpNote)
+
+func isDumpNote(line []byte) bool { return dumpNotePattern.Match(line) }
 
 // skipDumpNote discards the rest of the line, without its newline, if that is a note. It reports whether it was.
 func skipDumpNote(in *bufio.Reader) bool {

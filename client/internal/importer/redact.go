@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode"
@@ -46,6 +47,6 @@ func unmarshalError(err error) error {
 // tomlCause returns the message of the TOML library without the character or the number that it quotes.
 func tomlCause(err error) string {
 	// The pattern matches as in "but got U+0061 'a'" and `: strconv.ParseFloat: parsing "1e999"`.
-	quoted := compiled(`( but got|:)? U\+[[:xdigit:]]+( '.')?|: strconv\..*`)
+	quoted := regexp.MustCompile(`( but got|:)? U\+[[:xdigit:]]+( '.')?|: strconv\..*`)
 	return quoted.ReplaceAllString(strings.TrimPrefix(err.Error(), "toml: "), "")
 }

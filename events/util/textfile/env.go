@@ -5,21 +5,16 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
-	"sync"
 )
 
 // EnvAssignment is a regular expression for the start of a line that sets a variable. Its groups are the shell
 // keyword and the name.
 const EnvAssignment = `^((?:export|readonly|declare|typeset)\s+(?:-[-girx]+\s+)*)?([\pL\pN_./-]+)\s*=`
 
-// The patterns are compiled at their first use, so that they do not slow down the start of every command.
 var (
-	sharedValueParser = sync.OnceValue(newValueParser)
-
+	assignment = regexp.MustCompile(EnvAssignment)
 	// A line that is no assignment is malformed if it seems meant as one: it has an =, or looks like "name: value".
-	linePatterns = sync.OnceValues(func() (assignment, malformed *regexp.Regexp) {
-		return regexp.MustCompile(EnvAssignment), regexp.MustCompile(`=|^\S+:\s`)
-	})
+	malformed = regexp.MustCompile(`=|^\S+:\s`)
 )
 
 // ErrOpenQuote reports that a .env file ends within a quoted value.
@@ -43,8 +38,7 @@ type EnvLine struct {
 // quoting is an error. Variables are not expanded. After an error, the last line returned is the one that caused it.
 // The error does not quote that line, which may hold a password.
 func ParseEnv(text string) (lines []EnvLine, err error) {
-	assignment, malformed := linePatterns()
-	values := sharedValueParser()
+	values := newValueParser()
 	rest := strings.ReplaceAll(text, "\r\n", "\n")
 
 	for number := 1; rest != ""; number++ {
