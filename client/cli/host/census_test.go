@@ -85,11 +85,15 @@ func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
 			t.Errorf("with the phone cut off, linux counts %s patterns, want its own", got)
 		}
 	}
-	if err := bus.Flush(); err != nil {
-		t.Fatal(err)
+
+	// linux does not wait for the second query to leave its connection, so it may still be on its way.
+	for _, purpose := range []string{"that a count waits for", "for the phone's return"} {
+		if _, err := queries.NextMsg(needs.Patience); err != nil {
+			t.Fatalf("the query %s: %v", purpose, err)
+		}
 	}
-	if n, _, _ := queries.Pending(); n != 2 {
-		t.Errorf("the phone was sent %d queries, want one that a count waits for, and one for its return", n)
+	if n, _, _ := queries.Pending(); n != 0 {
+		t.Errorf("the phone was sent %d further queries, although it had not answered", n)
 	}
 	needs.Until(t, "the phone is not counted again", func() bool { return patterns(linux) == "2" })
 }
