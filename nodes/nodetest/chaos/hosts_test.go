@@ -154,7 +154,7 @@ func newHosts(t *testing.T, ipv6 bool) *cluster {
 	t.Helper()
 	network, err := openNetwork(t, ipv6), error(nil)
 	c := &cluster{t: t, program: "dht", dir: t.TempDir(), network: network}
-	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.dir, "data"),
+	c.env = []string{"XDG_DATA_HOME=" + filepath.Join(c.dir, "data"), "XDG_STATE_HOME=" + filepath.Join(c.dir, "state"),
 		"XDG_CONFIG_HOME=" + filepath.Join(c.dir, "config")} // dht init would link the user's default cluster file
 	t.Cleanup(c.killAll)
 	for i := range c.machines {
