@@ -104,7 +104,7 @@ func (p *pending) start() {
 	p.need = 0
 
 	switch {
-	case p.m.Copies() <= 1: // one copy, or every-match
+	case !p.m.Copies().Replicated():
 		p.owners = p.m.Names(owners)
 		// A get may reply while it is still being sent to a slow owner. A write awaits every owner, so its value needs
 		// no copy.

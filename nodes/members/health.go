@@ -75,7 +75,7 @@ func (t *Table) Blocked(now time.Time) []string {
 // isBlocked reports whether the path of requests to a peer is broken: the bus for a leaf, and otherwise TCP. The caller
 // holds mu.
 func (t *Table) isBlocked(name string) bool {
-	if m := t.members[name]; m != nil && isLeaf(m.beatInterval) {
+	if m := t.members[name]; m != nil && m.beatInterval.IsLeaf() {
 		// Its messages still arrive over TCP, but no longer on the bus.
 		return m.heard[events.PathTCP].Sub(m.heard[events.PathNATS]) > presence.UpFor(m.beatInterval)
 	}

@@ -95,7 +95,7 @@ func (t *Table) IsRemote() bool {
 			near++
 		}
 	}
-	return isLeaf(t.self.BeatInterval) || near <= len(voters)/2
+	return t.self.BeatInterval.IsLeaf() || near <= len(voters)/2
 }
 
 // UpdateRemote returns [Table.IsRemote], to be announced in a heartbeat. It also records the result in this node's own

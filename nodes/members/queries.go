@@ -65,7 +65,7 @@ func (t *Table) HeardOnBus(name string) bool {
 
 // Leaves returns the other members that are known to be leaves.
 func (t *Table) Leaves() []string {
-	return t.filter(func(m *member) bool { return m != nil && isLeaf(m.beatInterval) })
+	return t.filter(func(m *member) bool { return m != nil && m.beatInterval.IsLeaf() })
 }
 
 // Signers returns the other members that have reported to hold the CA key.
@@ -101,7 +101,7 @@ func (t *Table) LeavesBehind() []string {
 	defer t.mu.Unlock()
 	return slices.DeleteFunc(slices.Clone(t.View().Behind), func(name string) bool {
 		m := t.members[name]
-		return m == nil || !isLeaf(m.beatInterval)
+		return m == nil || !m.beatInterval.IsLeaf()
 	})
 }
 

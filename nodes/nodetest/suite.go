@@ -135,7 +135,7 @@ func (p *probe) all(op events.Op, r events.Request) quorum.Outcome {
 	// With one copy, the owners decide alone. With several, the first owner coordinates a write, and a read needs
 	// answers from enough owners for its level.
 	switch {
-	case m.Copies() < 2:
+	case !m.Copies().Replicated():
 	case op.Writes():
 		r.To = q.Owners[0]
 		q.Owners = q.Owners[:1]
@@ -189,7 +189,7 @@ func request(key string) events.Request { return events.Request{Key: []byte(key)
 // owner's own copy may be stale.
 func (p *probe) coordinated(key string) events.Request {
 	r := request(key)
-	if m := p.cluster.Map; m.Copies() > 1 {
+	if m := p.cluster.Map; m.Copies().Replicated() {
 		r.To = m.NodeName(m.Owners(r.Key, nil)[0])
 	}
 	return r

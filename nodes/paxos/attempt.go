@@ -32,8 +32,8 @@ type evaluator struct {
 	now  time.Time // on the expiry clock
 }
 
-func (c *Proposer) newEvaluator(m *placement.Map) evaluator {
-	return evaluator{node: c.Node, m: m, now: c.Node.ExpiryNow()}
+func (pr *Proposer) newEvaluator(m *placement.Map) evaluator {
+	return evaluator{node: pr.Node, m: m, now: pr.Node.ExpiryNow()}
 }
 
 // evaluate applies the requests to the record base, for ballot b, and leaves the result in p.current. It reports

@@ -46,26 +46,26 @@ type untimed struct {
 
 // startTimerLater starts the timer of p soon, unless p is done by then. The step of p is at least minResendDelay away,
 // so a wait of a fraction of that cannot make the step late.
-func (c *Proposer) startTimerLater(p *proposal) {
-	c.untimed.mu.Lock()
-	defer c.untimed.mu.Unlock()
-	c.untimed.proposals = append(c.untimed.proposals, p)
-	if len(c.untimed.proposals) == 1 {
-		c.After(minResendDelay/8, c.startTimers)
+func (pr *Proposer) startTimerLater(p *proposal) {
+	pr.untimed.mu.Lock()
+	defer pr.untimed.mu.Unlock()
+	pr.untimed.proposals = append(pr.untimed.proposals, p)
+	if len(pr.untimed.proposals) == 1 {
+		pr.After(minResendDelay/8, pr.startTimers)
 	}
 }
 
 // startTimers gives each untimed proposal that is still running its own timer.
-func (c *Proposer) startTimers() {
-	c.untimed.mu.Lock()
-	proposals := c.untimed.proposals
-	c.untimed.proposals = nil
-	c.untimed.mu.Unlock()
+func (pr *Proposer) startTimers() {
+	pr.untimed.mu.Lock()
+	proposals := pr.untimed.proposals
+	pr.untimed.proposals = nil
+	pr.untimed.mu.Unlock()
 
 	for _, p := range proposals {
 		p.register.mu.Lock()
 		if !p.done {
-			p.startTimer(p.timer.stepAt.Sub(c.Node.Clock.Now()))
+			p.startTimer(p.timer.stepAt.Sub(pr.Node.Clock.Now()))
 		}
 		p.register.mu.Unlock()
 	}

@@ -108,7 +108,7 @@ func (c *call) finish(o quorum.Outcome) {
 	failed := o.Err != nil && !errors.Is(o.Err, events.ErrNotFound)
 	if failed && !c.resent && errors.Is(o.Err, events.ErrStaleMap) {
 		c.clusterMap = c.mapInUse()
-		if c.clusterMap.Copies() < 2 && c.now < c.until {
+		if !c.hasQuorums() && c.now < c.until {
 			c.after(c.about(c.params.delay), c.begin)
 			return
 		}
