@@ -19,12 +19,17 @@ import (
 // Their outcome would otherwise be unknown, after a timeout.
 //
 //  1. Before the writes are sent, it notes the versions of the local copies. The writes get a cutoff in ballots, Until,
-//     a little ahead: they are refused on any record with a higher ballot.
+//     about 150 ms ahead: they are refused as late on any record with a higher ballot.
 //  2. If the coordinator becomes unresponsive, another owner gives each key such a ballot; see [paxos.Fence].
 //  3. If the records still have the noted versions, the writes have had no effect, and never will.
 //
-// In any other case a Recall does nothing. See "Recalling a forwarded write" in docs/design/replication.md for the
-// safety argument. These cases need more:
+// In any other case a Recall does nothing. A write that merely waits is refused only if its key is written after Until.
+// It is then sent again without one, and that coordinator gets no Until for 2 s.
+//
+// Paxos puts all states of a key in one order, also across changes of the map, and ballots rise along it. The write
+// cannot follow the fence, because it would be refused. It cannot precede the fence either, because it would have left
+// a new version. So it never applies twice. No clock is involved, which matters if a virtual machine is paused together
+// with its clocks. These cases need more:
 //
 //   - The key was absent, and the write's value has been deleted and purged since. See maxRecallAge.
 //   - The fence is a tombstone, and is purged. The write also has its ordinary cutoff, and a purge needs its
