@@ -269,7 +269,8 @@ func TestClient_DumpKeepsAValueThatMayBeOutdated(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		moving := events.Answer{Node: "linux", Status: events.StatusFound, Value: []byte("v"), Owner: 1, AlsoAsk: []string{"mac"}}
+		moving := events.Answer{Node: "linux", Status: events.StatusFound, Value: []byte("v"),
+			Owner: 1, AlsoAsk: []string{"mac"}}
 		bus.setForge(func(op events.Op, _ string) []string {
 			if op != events.OpGet {
 				return nil

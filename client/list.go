@@ -127,7 +127,7 @@ func (c *Client) Page(ctx context.Context, l Listing) (Page, error) {
 	return checkPage(ctx, page, lister.faults, len(lister.names))
 }
 
-// checkPage returns page, unless ctx is done, or the page is empty because all of the given number of nodes have failed.
+// checkPage returns page, unless ctx is done, or it is empty because all of the given number of nodes have failed.
 func checkPage(ctx context.Context, page Page, faults []Fault, nodes int) (Page, error) {
 	if err := contextErr(ctx); err != nil {
 		return Page{}, err

@@ -43,9 +43,10 @@ func TestParseRule_RoundTrip(t *testing.T) {
 }
 
 func TestParseRule_ErrorsPointAtTheColumn(t *testing.T) {
+	const noRule = "column 1: expected md5, sha1, sha256, sha512, xxh3, prefix, otherwise or nothing, "
 	for text, want := range map[string]string{
-		"":                      "column 1: expected md5, sha1, sha256, sha512, xxh3, prefix, otherwise or nothing, found the end",
-		"md4 % 2 == 0":          `column 1: expected md5, sha1, sha256, sha512, xxh3, prefix, otherwise or nothing, found "md4"`,
+		"":                      noRule + "found the end",
+		"md4 % 2 == 0":          noRule + `found "md4"`,
 		"md5 2":                 `column 5: expected "%", found "2"`,
 		"md5 % x":               `column 7: expected a modulus, found "x"`,
 		"md5 % 0 == 0":          "column 7: a modulus here is 1 to 9223372036854775808, not 0",

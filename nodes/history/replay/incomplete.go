@@ -34,7 +34,8 @@ func (s *recentScan) incomplete(author events.Author, from, to int64) error {
 	for _, node := range nodes {
 		needed[node] = absent[node]
 		if !slices.Contains(s.cluster.Nodes, node) {
-			needed[node] = fmt.Errorf("%w, and the rest needs its data, with a cluster file that lists it", absent[node])
+			needed[node] = fmt.Errorf("%w, and the rest needs its data, with a cluster file that lists it",
+				absent[node])
 		}
 	}
 	return fmt.Errorf("the undo may be incomplete without the history of %s: %w", prose.List(nodes), causes(needed))

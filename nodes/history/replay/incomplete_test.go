@@ -20,7 +20,8 @@ func TestRecent_Incomplete(t *testing.T) {
 		if phoneRule != "" {
 			m.Nodes = append(m.Nodes, events.Member{Name: "phone", Rule: phoneRule})
 		}
-		return history.Layout{Interval: history.Interval{Earliest: at + from, Latest: at + from}, Maps: []events.Cluster{m}}
+		adopted := history.Interval{Earliest: at + from, Latest: at + from}
+		return history.Layout{Interval: adopted, Maps: []events.Cluster{m}}
 	}
 	const early, confined = -60_000, `prefix "phone/" only`
 	type layouts = []history.Layout
@@ -42,10 +43,11 @@ func TestRecent_Incomplete(t *testing.T) {
 		"it had left":            {layouts: append(always(1, "otherwise"), layout(-30_000, 1, ""))},
 		"it has joined since":    {layouts: append(always(1, ""), layout(30_000, 1, "otherwise"))},
 		"it joined meanwhile":    {layouts: append(always(1, ""), layout(-500, 1, "otherwise")), want: "phone is down"},
-		"it has left since":      {layouts: append(always(1, "otherwise"), layout(30_000, 1, "")), want: "needs its data"},
-		"more copies since":      {layouts: append(always(1, "otherwise"), layout(30_000, 3, "otherwise")), want: "is down"},
 		"it answers":             {layouts: always(1, "otherwise"), since: 1},
 		"its history is trimmed": {layouts: always(1, "otherwise"), since: at + 10_000, want: "of phone begins at"},
+
+		"it has left since": {layouts: append(always(1, "otherwise"), layout(30_000, 1, "")), want: "needs its data"},
+		"more copies since": {layouts: append(always(1, "otherwise"), layout(30_000, 3, "otherwise")), want: "is down"},
 	} {
 		author := command("dht delete", -1000)
 		if tc.oneKey {
@@ -92,7 +94,8 @@ func TestRecent_IncompleteAfterAFailure(t *testing.T) {
 	}
 
 	list, err := c.Recent(replay.RecentOptions{})
-	if err != nil || len(list.Mistakes) != 1 || !strings.Contains(fmt.Sprint(list.Mistakes[0].Incomplete), "bb and ccc") {
+	if err != nil || len(list.Mistakes) != 1 ||
+		!strings.Contains(fmt.Sprint(list.Mistakes[0].Incomplete), "bb and ccc") {
 		t.Errorf("got %+v and %v, want an operation that lacks bb and ccc", list.Mistakes, err)
 	}
 }

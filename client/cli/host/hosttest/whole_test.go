@@ -238,7 +238,8 @@ func (c *changingCluster) start(m events.Cluster) {
 	var all []host.Options
 	for _, n := range config.Nodes {
 		if c.Nodes[n.Name] == nil {
-			all = append(all, host.Options{Config: config, Node: n, NATS: []nats.Option{nats.InProcessServer(c.server)}})
+			inProcess := []nats.Option{nats.InProcessServer(c.server)}
+			all = append(all, host.Options{Config: config, Node: n, NATS: inProcess})
 		}
 	}
 	c.Start(all...)

@@ -41,19 +41,22 @@ func TestDeparture_Verdict(t *testing.T) {
 		after    status
 		want     string // all lines, or a part of the error
 	}{
-		"drained":                 {reporting(one), drained, false, status{reporting(drained), {}}, stop},
-		"leaving already":         {reporting(drained, one), drained, false, status{reporting(drained)}, stop},
-		"a later change is going": {reporting(one), drained, false, status{reporting(mapOf(3, 1, "abc", nil), drained)}, stop},
-		"never a member":          {reporting(drained), drained, false, status{reporting(drained)}, `no node "x"`},
+		"drained":         {reporting(one), drained, false, status{reporting(drained), {}}, stop},
+		"leaving already": {reporting(drained, one), drained, false, status{reporting(drained)}, stop},
+		"a later change is going": {reporting(one), drained, false,
+			status{reporting(mapOf(3, 1, "abc", nil), drained)}, stop},
+		"never a member": {reporting(drained), drained, false, status{reporting(drained)}, `no node "x"`},
 
 		"nobody answers":        {reporting(one), drained, false, status{{}, {}}, notYet},
 		"nobody knows":          {reporting(one), drained, false, status{restarted}, notYet},
 		"only an old map":       {reporting(one), drained, false, status{reporting(one)}, notYet},
 		"a member has that map": {reporting(one), drained, false, status{reporting(drained), reporting(one)}, notYet},
-		"a member waits":        {reporting(one), drained, false, status{reporting(drained), reporting(drained, one)}, notYet},
+		"a member waits": {reporting(one), drained, false,
+			status{reporting(drained), reporting(drained, one)}, notYet},
 
-		"called off":        {reporting(one), drained, false, status{reporting(mapOf(3, 1, "abx", nil))}, "added x again"},
-		"dead, and invited": {reporting(one), dead, true, status{reporting(mapOf(3, 1, "abx", dead.Lost))}, "added x again"},
+		"called off": {reporting(one), drained, false, status{reporting(mapOf(3, 1, "abx", nil))}, "added x again"},
+		"dead, and invited": {reporting(one), dead, true,
+			status{reporting(mapOf(3, 1, "abx", dead.Lost))}, "added x again"},
 
 		"keys given up on request": {reporting(one), dead, true, status{reporting(dead)},
 			"The change is complete. Keys that were only on x are gone: load a dump with --missing."},
@@ -98,9 +101,10 @@ func TestMarkLost_SecondDeadNode(t *testing.T) {
 		t.Fatal(err)
 	}
 
+	const refusal = "refused: keys may exist only on y (down), now that x is given up: " +
+		"restart first, or pass --lose-keys"
 	for want, a := range map[string]client.NodeStatus{
-		"refused: keys may exist only on y (down), now that x is given up: restart first, or pass --lose-keys": reporting(
-			first, mapOf(1, 3, "abcyx", nil)),
+		refusal: reporting(first, mapOf(1, 3, "abcyx", nil)),
 		"<nil>": reporting(first),
 	} {
 		a.Name = "a"

@@ -32,7 +32,8 @@ func ReadLayers(prefixes, allowed []string, read Source) (layers Layers, _ error
 		layer := &Config{Prefix: prefix, Allowed: allowed, SkipsFolders: len(nested) > 0}
 
 		err := read(prefix, func(item client.Item) error {
-			if slices.ContainsFunc(nested, func(other string) bool { return bytes.HasPrefix(item.Key, []byte(other)) }) {
+			isUnder := func(other string) bool { return bytes.HasPrefix(item.Key, []byte(other)) }
+			if slices.ContainsFunc(nested, isUnder) {
 				return nil
 			}
 			return layer.Add(item)

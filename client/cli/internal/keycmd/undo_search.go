@@ -54,8 +54,9 @@ func (f *undoFlags) find(ctx context.Context, a *app.App, c *client.Client, o cl
 	if op == nil {
 		noteListGaps(a, search.RecentChanges)
 		if missing := slices.Sorted(maps.Keys(search.Missing)); len(missing) > 0 {
-			return nil, fmt.Errorf("%w: history has no operation %s without %s; repeat the command when all nodes are up, "+
-				"or list what can be undone now with dht undo", events.ErrRefused, id, prose.List(missing))
+			return nil, fmt.Errorf("%w: history has no operation %s without %s; "+
+				"repeat the command when all nodes are up, or list what can be undone now with dht undo",
+				events.ErrRefused, id, prose.List(missing))
 		}
 		return nil, fmt.Errorf("%w: history has no operation %s; list them again with dht undo", events.ErrRefused, id)
 	}
