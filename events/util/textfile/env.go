@@ -38,7 +38,6 @@ type EnvLine struct {
 // quoting is an error. Variables are not expanded. After an error, the last line returned is the one that caused it.
 // The error does not quote that line, which may hold a password.
 func ParseEnv(text string) (lines []EnvLine, err error) {
-	values := newValueParser()
 	rest := strings.ReplaceAll(text, "\r\n", "\n")
 
 	for number := 1; rest != ""; number++ {
@@ -58,9 +57,9 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 			l.Name = parts[2]
 			// parts[1] is a keyword such as export, which shows that the line is meant for a shell. The parser then
 			// also rejects values that a shell would read differently, such as a"b"c.
-			l.Value, next, err = values.parse(rest[len(parts[0]):], parts[1] != "")
+			l.Value, next, err = parseValue(rest[len(parts[0]):], parts[1] != "")
 			// The value as it was written lies between the name and the next line. A quoted one may span several lines.
-			l.HasReference = err == nil && values.hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
+			l.HasReference = err == nil && hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
 			number += strings.Count(strings.TrimSuffix(rest[:len(rest)-len(next)], "\n"), "\n")
 		case malformed.MatchString(l.Value):
 			err = errors.New("the line is not NAME=VALUE")

@@ -21,54 +21,46 @@ var (
 	extraEscapes = strings.NewReplacer(`\\`, `\\`, `\"`, `"`, `\e`, "\x1b", `\E`, "\x1b")
 )
 
-// valueParser parses the values of a .env file.
-//
-// That format has no standard: shells and the dotenv libraries read quotes, backslashes and # differently. A value is
-// accepted if its meaning is clear. Otherwise the error says how to write it, because a guess would silently store a
-// wrong setting. The regular expressions recognize the doubtful cases, and the exceptions to those.
-type valueParser struct {
-	hashInValue, escape, windowsPath, assignments, nextAssignment, apostrophes, reference *regexp.Regexp
-}
+// The .env format has no standard: shells and the dotenv libraries read quotes, backslashes and # differently. A value
+// is accepted if its meaning is clear. Otherwise the error says how to write it, because a guess would silently store a
+// wrong setting. These patterns recognize the doubtful cases, and the exceptions to those.
+var (
+	// A # that may not be meant as a comment: it begins the value, or it precedes a number at the end of a text.
+	hashInValue = regexp.MustCompile(`^\s+#[\pL\d]|^[^#]*\pL\s+#\d+\s*$`) // "COLOR = #fff", "TITLE=Room #5"
 
-func newValueParser() *valueParser {
-	return &valueParser{
-		// A # that may not be meant as a comment: it begins the value, or it precedes a number at the end of a text.
-		hashInValue: regexp.MustCompile(`^\s+#[\pL\d]|^[^#]*\pL\s+#\d+\s*$`), // "COLOR = #fff", "TITLE=Room #5"
+	// A backslash that a shell or a .properties file reads as an escape: a\ b, a\:b, \u00e9, or one at the end.
+	escape = regexp.MustCompile(`\\([ :=#!'"$&;]|u[[:xdigit:]]{4}|$)`)
 
-		// A backslash that a shell or a .properties file reads as an escape: a\ b, a\:b, \u00e9, or one at the end.
-		escape: regexp.MustCompile(`\\([ :=#!'"$&;]|u[[:xdigit:]]{4}|$)`),
+	// The start of a Windows path, whose backslashes are literal: C:\, \\, .\, ..\ or %HOME%\.
+	windowsPath = regexp.MustCompile(`^([A-Za-z]:|\\|\.\.?|%\w+%)\\`)
 
-		// The start of a Windows path, whose backslashes are literal: C:\, \\, .\, ..\ or %HOME%\.
-		windowsPath: regexp.MustCompile(`^([A-Za-z]:|\\|\.\.?|%\w+%)\\`),
+	// A second assignment after the value, as in "A=1 B=2" or "A=1; export B".
+	twoAssignments = regexp.MustCompile(`^[^\s=]+\s+[A-Z_][A-Z\d_]*=|;\s*export\s`)
 
-		// A second assignment after the value, as in "A=1 B=2" or "A=1; export B".
-		assignments: regexp.MustCompile(`^[^\s=]+\s+[A-Z_][A-Z\d_]*=|;\s*export\s`),
+	// A looser test for a second assignment, which also matches " b=2". It is used only after a keyword such as
+	// export, or after a closing quote.
+	nextAssignment = regexp.MustCompile(`\s\w+=`)
 
-		// A looser test for a second assignment, which also matches " b=2". It is used only after a keyword such as
-		// export, or after a closing quote.
-		nextAssignment: regexp.MustCompile(`\s\w+=`),
+	// A value in single quotes with one apostrophe between two letters: 'it's'.
+	apostrophes = regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`)
 
-		// A value in single quotes with one apostrophe between two letters: 'it's'.
-		apostrophes: regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`),
-
-		// $NAME, ${ or $( whose $ is not escaped, because an even number of backslashes precedes it.
-		reference: regexp.MustCompile(`(^|[^\\])(\\\\)*\$[{(A-Za-z_]`),
-	}
-}
+	// $NAME, ${ or $( whose $ is not escaped, because an even number of backslashes precedes it.
+	reference = regexp.MustCompile(`(^|[^\\])(\\\\)*\$[{(A-Za-z_]`)
+)
 
 // hasReference reports whether a shell would expand a part of value, which was parsed from text.
-func (p *valueParser) hasReference(text, value string) bool {
+func hasReference(text, value string) bool {
 	isLiteral := strings.HasPrefix(strings.TrimLeft(text, " \t$"), "'")
-	return !isLiteral && strings.Contains(value, "$") && p.reference.MatchString(text)
+	return !isLiteral && strings.Contains(value, "$") && reference.MatchString(text)
 }
 
-// parse parses the text after "NAME=". It returns the value and the lines that follow it. shell is true after a keyword
-// such as export.
-func (p *valueParser) parse(text string, shell bool) (value, rest string, err error) {
+// parseValue parses the text after "NAME=". It returns the value and the lines that follow it. shell is true after a
+// keyword such as export.
+func parseValue(text string, shell bool) (value, rest string, err error) {
 	trimmed := strings.TrimLeft(text, " \t")
 	switch first, _ := utf8.DecodeRuneInString(trimmed); {
 	case first == '"', first == '\'', strings.HasPrefix(trimmed, "$'"):
-		return p.quoted(trimmed)
+		return parseQuoted(trimmed)
 	case first == '`':
 		return "", "", errors.New("backticks may be quotes or a command: put the value in single or double quotes")
 	case Meant(first) != "":
@@ -85,13 +77,13 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	value = strings.TrimSpace(value)
 
 	switch {
-	case p.hashInValue.MatchString(line):
+	case hashInValue.MatchString(line):
 		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	case json.Valid([]byte(value)):
 		// Accept it: backslashes, quotes and = are no cause for doubt in JSON.
-	case p.escape.MatchString(value) && !p.windowsPath.MatchString(value):
+	case escape.MatchString(value) && !windowsPath.MatchString(value):
 		err = ErrBackslash
-	case p.assignments.MatchString(value), shell && p.nextAssignment.MatchString(value):
+	case twoAssignments.MatchString(value), shell && nextAssignment.MatchString(value):
 		err = errTwoAssignments
 	case shell && (strings.Count(value, `"`) > 1 || strings.Count(value, "'") > 1):
 		err = errors.New("only part of the value is in quotes: quote all of it")
@@ -99,13 +91,13 @@ func (p *valueParser) parse(text string, shell bool) (value, rest string, err er
 	return value, rest, err
 }
 
-// quoted is parse for a text that begins with a quote. It tries three readings, and takes the first after which only
-// white space or a comment remains on the line:
+// parseQuoted is parseValue for a text that begins with a quote. It tries three readings, and takes the first after
+// which only white space or a comment remains on the line:
 //
 //   - the quoting of a shell; see [shellWord];
 //   - that of python-dotenv, as in 'it\'s';
 //   - the whole line without its outer quotes, for two common mistakes.
-func (p *valueParser) quoted(text string) (value, rest string, err error) {
+func parseQuoted(text string) (value, rest string, err error) {
 	value, afterWord, shellErr := shellWord(text)
 	if rest, ok := endOfLine(afterWord); shellErr == nil && ok {
 		return value, rest, nil
@@ -123,9 +115,9 @@ func (p *valueParser) quoted(text string) (value, rest string, err error) {
 	switch {
 	case shellErr != nil:
 		return "", "", shellErr
-	case isQuotedJSON(line), p.apostrophes.MatchString(line):
+	case isQuotedJSON(line), apostrophes.MatchString(line):
 		return line[1 : len(line)-1], rest, nil
-	case p.nextAssignment.MatchString(afterQuote): // as in A="1" B="2"
+	case nextAssignment.MatchString(afterQuote): // as in A="1" B="2"
 		return "", "", errTwoAssignments
 	}
 	return "", "", errors.New("the quote is not closed, or text follows it")
