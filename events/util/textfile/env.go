@@ -7,15 +7,11 @@ import (
 	"strings"
 )
 
-// EnvAssignment is a regular expression for the start of a line that sets a variable. Its groups are the shell
-// keyword and the name.
-const EnvAssignment = `^((?:export|readonly|declare|typeset)\s+(?:-[-girx]+\s+)*)?([\pL\pN_./-]+)\s*=`
+// EnvAssignment matches the start of a line that sets a variable. Its groups are the shell keyword and the name.
+var EnvAssignment = regexp.MustCompile(`^((?:export|readonly|declare|typeset)\s+(?:-[-girx]+\s+)*)?([\pL\pN_./-]+)\s*=`)
 
-var (
-	assignment = regexp.MustCompile(EnvAssignment)
-	// A line that is no assignment is malformed if it seems meant as one: it has an =, or looks like "name: value".
-	malformed = regexp.MustCompile(`=|^\S+:\s`)
-)
+// malformed matches a line that seems meant as an assignment: it has an =, or looks like "name: value".
+var malformed = regexp.MustCompile(`=|^\S+:\s`)
 
 // ErrOpenQuote reports that a .env file ends within a quoted value.
 var ErrOpenQuote = errors.New("the quote is not closed")
@@ -46,7 +42,7 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 		l := EnvLine{Number: number, Value: strings.TrimSpace(line)}
 		var parts []string
 		if strings.Contains(line, "=") { // the pattern is slow to fail
-			parts = assignment.FindStringSubmatch(line)
+			parts = EnvAssignment.FindStringSubmatch(line)
 		}
 
 		switch {
