@@ -7,6 +7,7 @@ import (
 	"sync"
 	"testing"
 
+	"dht/client"
 	"dht/client/restore"
 )
 
@@ -17,6 +18,35 @@ func TestUndo_SparesOtherWrites(t *testing.T) {
 			t.Parallel()
 			testUndoSparesOtherWrites(start(t, copies))
 		})
+	}
+}
+
+// The undo of an operation that was seen in part restores that part, and fails. Its own writes are all known.
+func TestUndo_OfAnIncompleteOperation(t *testing.T) {
+	t.Parallel()
+	missing := errors.New("the phone has not answered")
+	if got := restore.OperationOptions(client.Operation{Incomplete: missing}).Incomplete; got != missing {
+		t.Errorf("the options for an operation have %v, want %v", got, missing)
+	}
+	if got := restore.BurstOptions(client.Burst{Incomplete: missing}).Incomplete; got != missing {
+		t.Errorf("the options for a burst have %v, want %v", got, missing)
+	}
+
+	f := start(t, 1)
+	f.put("k", "old")
+	to := f.checkpoint()
+	f.delete("k")
+
+	p := f.prepare(to, restore.Options{Incomplete: missing})
+	if !errors.Is(p.Err(), missing) {
+		t.Errorf("the plan has the error %v, want %v", p.Err(), missing)
+	}
+	r, _ := p.Apply(f.Context(), nil)
+	if got, err := f.c.Get(f.Context(), []byte("k")); err != nil || string(got.Value) != "old" {
+		t.Errorf("got %q and %v, want the old value", got.Value, err)
+	}
+	if err := p.UndoOptions(r).Incomplete; err != nil {
+		t.Errorf("the undo of the plan is incomplete: %v", err)
 	}
 }
 

@@ -1,6 +1,7 @@
 package membership_test
 
 import (
+	"slices"
 	"testing"
 
 	"dht/events"
@@ -28,5 +29,19 @@ func TestIsLeaving(t *testing.T) {
 		if got := membership.IsLeaving(&tt.info, "x"); got != tt.want {
 			t.Errorf("%s: got %v", name, got)
 		}
+	}
+}
+
+// Callers count the names, so a node that several maps have must occur once.
+func TestGivenUpAndInvolved_NameEachNodeOnce(t *testing.T) {
+	members := []events.Member{{Name: "y"}, {Name: "a"}, {Name: "x"}}
+	earlier := []events.Cluster{{Epoch: 2, Nodes: members}, {Epoch: 1, Nodes: members}}
+	current := events.Cluster{Epoch: 3, Nodes: members[1:2], Lost: map[string]uint64{"x": 3, "y": 3}}
+
+	if got := membership.GivenUp(current, earlier); !slices.Equal(got, []string{"x", "y"}) {
+		t.Errorf("GivenUp = %v, want x and y", got)
+	}
+	if got := membership.Involved(&events.Info{Cluster: current, Earlier: earlier}); !slices.Equal(got, []string{"a"}) {
+		t.Errorf("Involved = %v, want a", got)
 	}
 }

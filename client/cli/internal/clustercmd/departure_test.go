@@ -55,6 +55,8 @@ func TestDeparture_Verdict(t *testing.T) {
 			status{reporting(drained), reporting(drained, one)}, notYet},
 
 		"called off": {reporting(one), drained, false, status{reporting(mapOf(3, 1, "abx", nil))}, "added x again"},
+		"called off, as only one member knows": {reporting(one), drained, false,
+			status{reporting(mapOf(3, 1, "abx", nil)), reporting(drained)}, "added x again"},
 		"dead, and invited": {reporting(one), dead, true,
 			status{reporting(mapOf(3, 1, "abx", dead.Lost))}, "added x again"},
 
@@ -89,6 +91,41 @@ func TestDeparture_Verdict(t *testing.T) {
 		}
 		if !succeeds && (lines != nil || !strings.Contains(fmt.Sprint(err), tt.want)) {
 			t.Errorf("%s: got %q and %v, want the error %q", name, lines, err, tt.want)
+		}
+	}
+}
+
+func TestCheckCanHandOver(t *testing.T) {
+	failed := events.Info{Health: events.HealthBadDisk, Unready: "its writes have stopped"}
+	full, unavailable := failed, failed
+	full.UnreadySubcode = events.SubcodeReadOnly
+	unavailable.Unavailable = true
+
+	for name, tt := range map[string]struct {
+		info    events.Info // of x
+		copies  events.Copies
+		after   string
+		refused bool
+	}{
+		"it has failed":         {failed, 1, "abc", true},
+		"it stays":              {failed, 1, "abx", false},
+		"others have copies":    {failed, 3, "abc", false},
+		"its disk is full":      {full, 1, "abc", false},
+		"it is unavailable":     {unavailable, 1, "abc", false},
+		"it is damaged, writes": {events.Info{Health: events.HealthBadDisk}, 1, "abc", false},
+		"it is starting":        {events.Info{Unready: "starting"}, 1, "abc", false},
+	} {
+		before := mapOf(1, tt.copies, "abcx", nil)
+		maps, err := placement.ParseAll([]events.Cluster{before, mapOf(2, tt.copies, tt.after, nil)})
+		if err != nil {
+			t.Fatal(name, err)
+		}
+
+		x := client.NodeStatus{Up: true, Info: tt.info}
+		x.Name = "x"
+		x.Info.Cluster = before
+		if err := checkCanHandOver([]client.NodeStatus{x}, maps[0], maps[1]); (err != nil) != tt.refused {
+			t.Errorf("%s: got %v", name, err)
 		}
 	}
 }
