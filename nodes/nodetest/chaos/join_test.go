@@ -314,7 +314,7 @@ func TestJoin_TokenWorksOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	node := phone.start(t, "dht join <<EOF\n"+token+"\nEOF")
-	invite.wait(true).await("(?s)Warning: .*becomes a leaf.*dht invite phone --leaf.*need a leaf to be awake")
+	invite.wait(true).await("(?s)Warning: .*becomes a leaf.*dht apply --rule phone=nothing.*need a leaf to be awake")
 	node.await(readyPattern)
 	other.start(t, "dht join "+token).wait(false).await("the token was used")
 	if files := other.files(t); len(files) > 0 {
