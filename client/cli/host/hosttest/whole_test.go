@@ -223,6 +223,9 @@ func newChangingCluster(t *testing.T, m events.Cluster, dir string) *changingClu
 	c := &changingCluster{Fixture: hosttest.New(t), t: t, dir: dir, server: s}
 	c.start(m)
 	c.AwaitFilled()
+	// A node takes the lead of the machine's real clock over the virtual one for sleep, which makes its history
+	// uncertain. This head start keeps the virtual clock ahead on a slow machine.
+	time.Sleep(2 * time.Minute)
 
 	admin, closeAdmin := c.connect(&gate{}, 10*time.Second)
 	t.Cleanup(closeAdmin)
