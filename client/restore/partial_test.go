@@ -150,11 +150,11 @@ func TestPrepareRevision(t *testing.T) {
 	}
 	f.delete("k")
 	f.put("k", "last")
-	h, err := f.c.History(t.Context(), key, 0)
-	if err != nil || len(h.Revisions) != 20 {
-		t.Fatalf("%d revisions, %v; want 20", len(h.Revisions), err)
+	revisions := f.revisions("k")
+	if len(revisions) != 20 {
+		t.Fatalf("%d revisions, want 20", len(revisions))
 	}
-	for _, listed := range h.Revisions[1:] {
+	for _, listed := range revisions[1:] {
 		revision, err := f.c.Revision(t.Context(), key, listed.Version)
 		f.check(nil, err)
 		p, err := restore.PrepareRevision(t.Context(), f.c, revision, restore.Options{Expiring: true})

@@ -1,6 +1,7 @@
 package restore_test
 
 import (
+	"bytes"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -67,6 +68,24 @@ func (f *fixture) checkpoint() time.Time {
 	now, err := f.c.Checkpoint(f.Context())
 	f.check(nil, err)
 	return now
+}
+
+// revisions returns the history of a key, the newest first, without the attempts that a coordinator has repeated. Such
+// an attempt is unconfirmed, and the next revision has its value. Any other unconfirmed revision fails the test.
+func (f *fixture) revisions(key string) (confirmed []client.Revision) {
+	f.Helper()
+	h, err := f.c.History(f.Context(), []byte(key), 0)
+	f.check(nil, err)
+
+	for _, r := range h.Revisions {
+		switch n := len(confirmed); {
+		case !r.Unconfirmed:
+			confirmed = append(confirmed, r)
+		case n == 0 || !bytes.Equal(r.Value, confirmed[n-1].Value):
+			f.Errorf("the write of %q is unconfirmed, and was not repeated", r.Value)
+		}
+	}
+	return confirmed
 }
 
 func (f *fixture) prepare(to time.Time, o restore.Options) *restore.Plan {
@@ -220,13 +239,13 @@ func TestCheckpoint_SeparatesAdjacentWrites(t *testing.T) {
 		f.put("k", fmt.Sprint(i))
 		times = append(times, f.checkpoint())
 	}
-	h, err := f.c.History(t.Context(), []byte("k"), 0)
-	if err != nil || len(h.Revisions) != len(times) {
-		t.Fatalf("%d revisions, %v; want one for each put", len(h.Revisions), err)
+	revisions := f.revisions("k")
+	if len(revisions) != len(times) {
+		t.Fatalf("%d revisions, want one for each put", len(revisions))
 	}
-	slices.Reverse(h.Revisions)
+	slices.Reverse(revisions)
 	for i := range times {
-		for _, at := range []time.Time{times[i], h.Revisions[i].Time} {
+		for _, at := range []time.Time{times[i], revisions[i].Time} {
 			if got := f.collect(f.c.DumpAt(t.Context(), at, client.DumpAtOptions{}))["k"]; got != fmt.Sprint(i) {
 				t.Errorf("value %d is %q at %v from its checkpoint", i, got, at.Sub(times[i]))
 			}
