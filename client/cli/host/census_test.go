@@ -42,8 +42,8 @@ func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
 	members := []events.Member{{Name: "linux", Rule: "otherwise"}, {Name: "phone", Rule: "otherwise"}}
 	config := hosttest.Config(events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: members}, "", t.TempDir())
 	config.Nodes[0].Hub = link.hub
-	config.Nodes[0].TCP = "127.0.0.1:0"
-	config.Nodes[1].TCP = "127.0.0.1:0"
+	config.Nodes[0].TCP = needs.Addr(t) // not port 0: the phone dials it, and takes a refusal to mean that linux is down
+	config.Nodes[1].TCP = needs.Addr(t)
 	config.Nodes[1].Bus = ""
 	config.Nodes[1].Leaf = true
 	linux := start(t, config, config.Nodes[0])
