@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
-import { changedElsewhere, exactBytes, unsaved, uploadBeside } from './editing.mjs'
+import { changedElsewhere, changedInFlight, exactBytes, unsaved, uploadBeside } from './editing.mjs'
 import { Screen, launch } from './screen.mjs'
 import { manyTabs, unanswered } from './tabs.mjs'
 import { ui } from './ui.mjs'
@@ -402,7 +402,7 @@ const browser = await launch()
 try {
   // Reduced motion, because the checks measure positions and smooth scrolling takes time.
   const desktop = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search, manyTabs, unanswered]) {
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search, manyTabs, unanswered]) {
     console.time(step.name)
     await step(desktop, cluster)
     console.timeEnd(step.name)

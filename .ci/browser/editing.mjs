@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict'
 import { MAX_VALUE, put, stored, upload, url } from './values.mjs'
 
+const CHECK_AFTER = 1000 // as in keybox.js
+
 const expiry = async (cluster, key) => (await fetch(url(cluster, key))).headers.get('Dht-Expires')
 const putFor = (cluster, key, body, ttl) => fetch(`${url(cluster, key)}?ttl=${ttl}`, { method: 'PUT', body })
 
@@ -30,6 +32,39 @@ export async function changedElsewhere(screen, cluster) {
   await screen.page.click('#stale button')
   await screen.edits('theirs')
   assert.equal(await screen.page.isVisible('#stale'), false)
+}
+
+// changedInFlight checks the warning of a change that is announced while an older response is still on its way: that
+// of an earlier check, or of the get that opens the key.
+export async function changedInFlight(screen, cluster) {
+  const { page } = screen
+  const overtake = async (key, isHeld, request) => {
+    let hold
+    const held = new Promise(resolve => (hold = resolve))
+    await page.route(isHeld, async route => hold([route, await route.fetch()]), { times: 1 })
+    await request()
+    const [route, response] = await held
+
+    await page.click('#tail-clear')
+    await put(cluster, key, 'theirs')
+    await page.locator('#tail > li', { hasText: `put${key}` }).waitFor()
+    return () => route.fulfill({ response })
+  }
+
+  await put(cluster, 'checked', 'old')
+  await screen.submit('get', 'checked')
+  await screen.edits('old')
+  const finishCheck = await overtake('checked', ({ searchParams }) => searchParams.get('prefix') === 'checked',
+    () => put(cluster, 'unrelated', 'x'))
+  await finishCheck()
+  await screen.shows('#stale', 'changed since you opened it')
+
+  await put(cluster, 'opened', 'old')
+  const finishGet = await overtake('opened', url(cluster, 'opened'), () => screen.submit('get', 'opened'))
+  await page.evaluate(delay => new Promise(resolve => setTimeout(resolve, delay)), CHECK_AFTER) // fires after the check's timer
+  await finishGet()
+  await screen.edits('old')
+  await screen.shows('#stale', 'changed since you opened it')
 }
 
 export async function exactBytes(screen, cluster) {
