@@ -219,7 +219,7 @@ func TestClient_ConditionsAreNotSentAgain(t *testing.T) {
 	if err := errors.Join(err, observer.Flush()); err != nil {
 		t.Fatal(err)
 	}
-	cl := c.client(func(o *client.Options) { o.Timeout, o.Route = 400*time.Millisecond, client.RouteBroadcast })
+	cl := c.client(func(o *client.Options) { o.Timeout, o.Route = client.DefaultTimeout, client.RouteBroadcast })
 	key := []byte(c.keyOf("mac", 1))
 	if _, err := cl.Get(t.Context(), key); !errors.Is(err, events.ErrNotFound) {
 		t.Fatal(err)
