@@ -38,6 +38,8 @@ export async function changedElsewhere(screen, cluster) {
 // of an earlier check, or of the get that opens the key.
 export async function changedInFlight(screen, cluster) {
   const { page } = screen
+
+  // overtake holds the response to a request, and changes the key meanwhile. It returns a function that releases it.
   const overtake = async (key, isHeld, request) => {
     let hold
     const held = new Promise(resolve => (hold = resolve))
@@ -45,9 +47,8 @@ export async function changedInFlight(screen, cluster) {
     await request()
     const [route, response] = await held
 
-    await page.click('#tail-clear')
     await put(cluster, key, 'theirs')
-    await page.locator('#tail > li', { hasText: `put${key}` }).waitFor()
+    await page.locator('#tail > li', { hasText: `put${key}` }).nth(1).waitFor() // the key's second put is announced
     return () => route.fulfill({ response })
   }
 
