@@ -30,16 +30,16 @@ func (v Version) Time() time.Time { return time.UnixMilli(int64(v.tick() >> coun
 // String is the canonical text of the UUID.
 func (v Version) String() string { return uuid.UUID(v).String() }
 
-// MarshalText writes the canonical text; the zero Version is empty.
-func (v Version) MarshalText() ([]byte, error) {
-	if v.IsZero() {
-		return nil, nil
-	}
-	return v.AppendText(nil)
-}
+// MarshalText returns the canonical text of the UUID, or an empty text for the zero Version. It never fails.
+func (v Version) MarshalText() ([]byte, error) { return v.AppendText(nil) }
 
-// AppendText appends the canonical text of the UUID to b; it never fails.
+// AppendText appends the result of [Version.MarshalText] to b. The two must agree, because the version of Go decides
+// which of them encoding/json calls.
 func (v Version) AppendText(b []byte) ([]byte, error) {
+	if v.IsZero() {
+		return b, nil
+	}
+
 	const digits = "0123456789abcdef"
 	for i, x := range v {
 		if i == 4 || i == 6 || i == 8 || i == 10 {
@@ -50,9 +50,12 @@ func (v Version) AppendText(b []byte) ([]byte, error) {
 	return b, nil
 }
 
-// UnmarshalText reads what [Version.MarshalText] wrote.
+// nilUUID is the zero Version in the files and messages of releases up to 0.12.0, if they were built with Go 1.27.
+const nilUUID = "00000000-0000-0000-0000-000000000000"
+
+// UnmarshalText reads what [Version.MarshalText] wrote. It also reads the nil UUID as the zero Version.
 func (v *Version) UnmarshalText(b []byte) (err error) {
-	if len(b) == 0 {
+	if len(b) == 0 || string(b) == nilUUID {
 		*v = Version{}
 		return nil
 	}

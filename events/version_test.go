@@ -30,6 +30,33 @@ func TestClock_StampsUUIDv7(t *testing.T) {
 	}
 }
 
+// Go 1.26 encodes JSON with MarshalText, and Go 1.27 with AppendText.
+func TestVersion_Text(t *testing.T) {
+	stamped := events.NewClock(fixed(1_790_000_000_123)).Next()
+	for v, want := range map[events.Version]string{{}: "", stamped: stamped.String()} {
+		if got, err := v.MarshalText(); err != nil || string(got) != want {
+			t.Errorf("MarshalText of %s = %q, %v; want %q", v, got, err, want)
+		}
+		if got, err := v.AppendText([]byte("v=")); err != nil || string(got) != "v="+want {
+			t.Errorf("AppendText of %s = %q, %v; want %q", v, got, err, "v="+want)
+		}
+
+		for _, text := range []string{want, v.String()} {
+			got := events.LastAt(time.Now())
+			if err := got.UnmarshalText([]byte(text)); err != nil || got != v {
+				t.Errorf("UnmarshalText(%q) = %s, %v; want %s", text, got, err, v)
+			}
+		}
+	}
+}
+
+// The conditions of writes are read with ParseVersion, and the zero version would mean that there is no condition.
+func TestParseVersion_RejectsNilUUID(t *testing.T) {
+	if v, err := events.ParseVersion([]byte(uuid.Nil.String())); !errors.Is(err, events.ErrBadRequest) {
+		t.Errorf("got %s, %v; want ErrBadRequest", v, err)
+	}
+}
+
 func TestClock_CounterOverflowAdvancesMilliseconds(t *testing.T) {
 	clock := events.NewClock(fixed(1000))
 	last := clock.Next()
