@@ -346,6 +346,19 @@ func TestMap_IDChangesWithContent(t *testing.T) {
 	}
 }
 
+// The ID must not depend on the version of Unicode that Go knows. The IDs are those of release 0.12.0 with Go 1.26.
+func TestMap_IDOfUnicodePrefix(t *testing.T) {
+	for _, tt := range []struct{ prefix, rule, id string }{
+		{"é/\U0001fae8", "prefix \"é/\U0001fae8\"", "1-f050df55ae0ae91b"},         // added in Unicode 15
+		{"'\u1c89\U0001fae9", `prefix "'\u1c89\U0001fae9"`, "1-eca85f42bc83ddd4"}, // added in Unicode 16
+	} {
+		m := mustMap(t, cluster(1, `linux: prefix "`+tt.prefix+`"`, "mac: otherwise"))
+		if rule, id := m.Cluster().Nodes[0].Rule, m.ID().String(); rule != tt.rule || id != tt.id {
+			t.Errorf("got the rule %s and the ID %s, want %s and %s", rule, id, tt.rule, tt.id)
+		}
+	}
+}
+
 func BenchmarkOwners(b *testing.B) {
 	m := mustMap(b, three(1))
 	keys := make([][]byte, 1024)

@@ -3,6 +3,10 @@ package placement
 import (
 	"fmt"
 	"strconv"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/rangetable"
 )
 
 // Rule determines which keys a node claims, that is, matches and wants to store. [ParseRule] of r.String() returns r.
@@ -60,7 +64,7 @@ func (r Rule) String() string {
 		}
 		return fmt.Sprintf("%s %% %d in %d..%d", r.hash, r.mod, r.lo, r.hi)
 	case prefix:
-		return "prefix " + strconv.Quote(r.prefix)
+		return "prefix " + quotePrefix(r.prefix)
 	case otherwise:
 		if r.weight > 1 {
 			return fmt.Sprintf("otherwise weight %d", r.weight)
@@ -68,6 +72,22 @@ func (r Rule) String() string {
 		return "otherwise"
 	}
 	return ""
+}
+
+// quotePrefix is [strconv.Quote] as of Go 1.26, which escapes the characters that Unicode 15 lacks. A newer Go knows
+// more characters. The normal form must not depend on that, because it determines the ID of a map.
+func quotePrefix(prefix string) string {
+	known := rangetable.Assigned("15.0.0")
+
+	var quoted strings.Builder
+	for _, r := range strconv.Quote(prefix) {
+		if unicode.Is(known, r) {
+			quoted.WriteRune(r)
+		} else {
+			quoted.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		}
+	}
+	return quoted.String()
 }
 
 // claims reports whether the rule is true for the key of d. An otherwise rule claims nothing: it receives the
