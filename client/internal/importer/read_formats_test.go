@@ -177,6 +177,10 @@ func TestRead_LargeEtcdExport(t *testing.T) {
 		{"value", `],"count":1300}` + "\n" + `{"next":"1"}`, entries + 1, ""},
 		{"value", `],"more":true}`, -1, "leave out --limit"},
 		{"value", "", -1, "truncated"},
+		{"value", ",", -1, "truncated"},
+		{"value", `,{"key":"YQ`, -1, "truncated"},
+		{"value", "]", -1, "truncated"},
+		{"value", `;{"key":"YQ=="}]}`, -1, "invalid JSON"},
 		{"padding", "]}", 0, "no entry has a value"},
 	} {
 		parts := []io.Reader{strings.NewReader(`{"header":{"revision":5},"kvs":[`)}

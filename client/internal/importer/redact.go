@@ -1,6 +1,7 @@
 package importer
 
 import (
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -31,6 +32,10 @@ func describeFirstRune(text []byte) string {
 
 // unmarshalError replaces an error of encoding/json that quotes the input. It returns other errors unchanged.
 func unmarshalError(err error) error {
+	// Go 1.27 wraps this error in an UnmarshalTypeError.
+	if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
+		return corrupt
+	}
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Field != "" {
 		return fmt.Errorf("the field %q has the wrong type, or is out of range", strings.ToLower(mismatch.Field))
 	}
