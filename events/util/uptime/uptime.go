@@ -2,26 +2,38 @@
 //
 // Go's monotonic clock stops during sleep on Linux, Android and macOS. That is wrong for anything that other machines
 // time as well, such as a TTL or a lease. No clock here can be set, and none counts while a virtual machine is paused.
+//
+// A clock that is created in the virtual time of testing/synctest follows that time, and never sleeps.
 package uptime
 
 import "time"
 
 // Clock measures time from its creation. It is safe for concurrent use.
 type Clock struct {
-	start time.Time
-	boot  time.Duration // time since boot at start
+	start   time.Time
+	boot    time.Duration // time since boot at start
+	virtual bool          // start is in virtual time
 }
 
 // New returns a clock that starts now.
 func New() Clock {
 	c := Clock{start: time.Now()}
 	c.boot, _ = sinceBoot()
+	c.virtual = isVirtual(c.start)
 	return c
+}
+
+// isVirtual reports whether now, a result of [time.Now], is in the virtual time of testing/synctest. Package time has
+// no function for that, but it gives such a time no monotonic reading. A real time lacks one only if the wall clock is
+// outside the years 1885 to 2157, and virtual time begins in 2000.
+func isVirtual(now time.Time) bool {
+	hasMonotonic := now != now.Round(0)
+	return !hasMonotonic && now.Year() > 1885 && now.Year() < 2157
 }
 
 // Elapsed returns the time since the clock was created, including sleep.
 func (c Clock) Elapsed() time.Duration {
-	if now, ok := sinceBoot(); ok {
+	if now, ok := sinceBoot(); ok && !c.virtual {
 		return now - c.boot
 	}
 	return time.Since(c.start)

@@ -308,7 +308,6 @@ func TestOpen_Standby(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	stream.UseGoClock(t)
 	ats.Register() // JetStream's global clock goroutine would keep virtual time from advancing, so start it outside
 	defer ats.Unregister()
 	for _, cutOff := range []bool{false, true} {

@@ -22,7 +22,6 @@ func inVirtualTime(t *testing.T, test func(*testing.T, Options)) {
 	if testing.Short() {
 		t.Skip("takes long")
 	}
-	UseGoClock(t)
 	ats.Register() // JetStream's global clock goroutine would keep virtual time from advancing, so start it outside
 	defer ats.Unregister()
 

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -96,9 +95,8 @@ func (c *pipeClient) read() (channel, text string) {
 }
 
 // withNotifications runs test at one and at three copies. Its subscriber receives the notifications of keys that begin
-// with l, and fails the test at a report of a loss, also within 10 s after the test. For skew, see
-// expirySkew.
-func withNotifications(t *testing.T, test func(t *testing.T, writer, subscriber *pipeClient, skew time.Duration)) {
+// with l, and fails the test at a report of a loss, also within 10 s after the test.
+func withNotifications(t *testing.T, test func(t *testing.T, writer, subscriber *pipeClient)) {
 	for _, copies := range []events.Copies{1, 3} {
 		needs.VirtualTime(t, func(t *testing.T) {
 			listener := &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
@@ -114,14 +112,11 @@ func withNotifications(t *testing.T, test func(t *testing.T, writer, subscriber 
 			nodes := hosttest.New(t)
 			nodes.Start(options...)
 			nodes.AwaitFilled()
-			// A node takes the lead of the machine's real clock over the virtual one for sleep, and steps its expiry
-			// clock. After this head start, the virtual clock stays ahead on a slow machine.
-			time.Sleep(time.Minute)
 
 			writer, subscriber := listener.dial(t), listener.dial(t)
 			subscriber.do("SUBSCRIBE __dht__:behind")
 			subscriber.do("PSUBSCRIBE __keyspace@0__:l*")
-			test(t, writer, subscriber, expirySkew(nodes))
+			test(t, writer, subscriber)
 
 			time.Sleep(10 * time.Second)
 			writer.do("SET last 1")
@@ -132,30 +127,14 @@ func withNotifications(t *testing.T, test func(t *testing.T, writer, subscriber 
 	}
 }
 
-// expirySkew returns how far the nodes' expiry clocks are apart, as after a stall of the machine while they started. A
-// TTL counts from the latest of them, and so lasts that much longer on the earliest.
-func expirySkew(nodes *hosttest.Fixture) time.Duration {
-	var dates []int64
-	for _, n := range nodes.Nodes {
-		dates = append(dates, n.Info().Date)
-	}
-	truncation := int64(1) // dates are reported in whole milliseconds
-	return time.Duration(slices.Max(dates)-slices.Min(dates)+truncation) * time.Millisecond
-}
-
 func TestKeyspaceNotifications_InOrderWithoutLoss(t *testing.T) {
-	withNotifications(t, func(t *testing.T, writer, subscriber *pipeClient, _ time.Duration) {
+	withNotifications(t, func(t *testing.T, writer, subscriber *pipeClient) {
 		const keys = 100
 		for i := range keys {
 			key := fmt.Sprint("l", i)
 			writer.do("SET "+key+" 1", "DEL "+key, "SET "+key+" 2")
-
-			// The feed measures silence on the boot clock, which is real, and heartbeats need virtual time to pass.
-			// On a slow machine, all writes in one virtual instant would be a true silence of seconds.
-			if i%5 == 4 {
-				time.Sleep(time.Second)
-			}
 		}
+		time.Sleep(time.Second)
 		writer.do("SET l-end 1")
 
 		last := map[string]string{}
@@ -172,7 +151,7 @@ func TestKeyspaceNotifications_InOrderWithoutLoss(t *testing.T) {
 }
 
 func TestKeyspaceNotifications_ExpiryWithoutLoss(t *testing.T) {
-	withNotifications(t, func(t *testing.T, writer, subscriber *pipeClient, skew time.Duration) {
+	withNotifications(t, func(t *testing.T, writer, subscriber *pipeClient) {
 		for _, step := range []struct {
 			commands string
 			pause    time.Duration // before the commands
@@ -185,9 +164,9 @@ func TestKeyspaceNotifications_ExpiryWithoutLoss(t *testing.T) {
 			{"MULTI;PERSIST l1;GET l3;EXEC", 0, "persist"},
 			{"EXPIRE l1 -1", 0, "del"},
 			{"SET l1 a PX 50", 0, "set"},
-			{"SET l1 b NX", 51*time.Millisecond + skew, "expired set"},
+			{"SET l1 b NX", 51 * time.Millisecond, "expired set"},
 			{"SET l1 a PX 200", 0, "set"},
-			{"GET l1", 201*time.Millisecond + skew, "expired"},
+			{"GET l1", 201 * time.Millisecond, "expired"},
 			{"SET l1 a PX 200", 0, "set expired"},
 		} {
 			time.Sleep(step.pause)

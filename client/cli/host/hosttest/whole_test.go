@@ -40,7 +40,7 @@ type operation struct {
 	read func(ctx context.Context, c *client.Client, prefix []byte) ([]string, error)
 	// revert brings back the keys of a mistake.
 	revert func(ctx context.Context, c *client.Client, m mistake) error
-	// usesFeed means that it follows the change feed, whose timeouts are on the machine's real clock.
+	// usesFeed means that it follows the change feed.
 	usesFeed bool
 }
 
@@ -173,13 +173,6 @@ func testChange(t *testing.T, c change, dir string) {
 	held.Wait()
 	cluster.change(c)
 
-	// All runs together may compute for seconds within one virtual instant, which a feed would take for silence.
-	for _, r := range runs {
-		if r.usesFeed {
-			r.gate.open()
-		}
-	}
-	time.Sleep(time.Second)
 	for _, r := range runs {
 		r.gate.open()
 	}
@@ -223,9 +216,6 @@ func newChangingCluster(t *testing.T, m events.Cluster, dir string) *changingClu
 	c := &changingCluster{Fixture: hosttest.New(t), t: t, dir: dir, server: s}
 	c.start(m)
 	c.AwaitFilled()
-	// A node takes the lead of the machine's real clock over the virtual one for sleep, which makes its history
-	// uncertain. This head start keeps the virtual clock ahead on a slow machine.
-	time.Sleep(2 * time.Minute)
 
 	admin, closeAdmin := c.connect(&gate{}, 10*time.Second)
 	t.Cleanup(closeAdmin)
