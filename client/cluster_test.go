@@ -26,6 +26,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	needs.Overlap()
 	goleak.VerifyTestMain(withExampleCluster{m})
 }

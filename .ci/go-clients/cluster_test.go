@@ -20,6 +20,7 @@ import (
 var binary = os.Getenv("DHT_BINARY")
 
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	status, err := testMain(m)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -1,7 +1,6 @@
 package cli_test
 
 import (
-	"cmp"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -29,14 +28,10 @@ import (
 
 // TestMain lets the test binary run as dht, and as the NATS server of configs/deploy, so that tests can start both as
 // processes.
-//
-// It also hides any cluster file of this machine from the tests.
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	if name := filepath.Base(os.Args[0]); strings.TrimSuffix(name, ".exe") != "dht" {
 		passSignalsOn()
-		if err := os.Setenv("DHT_CONFIG", cmp.Or(os.Getenv("DHT_CONFIG"), "example")); err != nil {
-			panic(err)
-		}
 	}
 	needs.Overlap()
 	testscript.Main(m, map[string]func(){"dht": program, "nats-server": natsServer})

@@ -13,9 +13,13 @@ import (
 	"dht/client/dhttest"
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	needs.Isolate()
+	goleak.VerifyTestMain(m)
+}
 
 // BenchmarkNewCluster measures the time until the first put, which should stay under a second.
 func BenchmarkNewCluster(b *testing.B) {

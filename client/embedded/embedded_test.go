@@ -22,7 +22,10 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	needs.Isolate()
+	goleak.VerifyTestMain(m)
+}
 
 // oneNode returns the configuration of a one-node cluster with all listeners.
 func oneNode(t *testing.T) *configs.Config {

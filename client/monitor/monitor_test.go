@@ -10,9 +10,13 @@ import (
 
 	"dht/client/monitor"
 	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	needs.Isolate()
+	goleak.VerifyTestMain(m)
+}
 
 // TestReader_IDs checks the ID of each entry. An entry without one is identified by its reply subject.
 func TestReader_IDs(t *testing.T) {

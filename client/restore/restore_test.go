@@ -22,6 +22,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	needs.Overlap()
 	os.Exit(m.Run())
 }

@@ -18,6 +18,7 @@ import (
 
 // TestMain lets the test binary run as a node; see startProcess.
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	if text := os.Getenv("DHT_TEST_NODE"); text != "" {
 		if err := runProcess(text); err != nil {
 			fmt.Fprintln(os.Stderr, err)

@@ -7,6 +7,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	needs.Overlap()
 	m.Run()
 }

@@ -28,6 +28,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	needs.Overlap()
 	goleak.VerifyTestMain(m)
 }

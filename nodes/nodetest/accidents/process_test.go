@@ -47,6 +47,7 @@ func TestMain(m *testing.M) {
 		os.Exit(cli.Main())
 	}
 
+	needs.Isolate()
 	needs.Overlap()
 	os.Exit(m.Run())
 }

@@ -26,6 +26,7 @@ import (
 
 // TestMain lets the test binary act as dht, so that nodes can run as its child processes.
 func TestMain(m *testing.M) {
+	needs.Isolate()
 	_ = os.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise every race-built process ends a second late
 	testscript.Main(m, map[string]func(){"dht": func() { os.Exit(cli.Main()) }, "nats-server": natsServer})
 }

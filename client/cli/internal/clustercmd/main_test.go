@@ -1,0 +1,12 @@
+package clustercmd
+
+import (
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+func TestMain(m *testing.M) {
+	needs.Isolate()
+	m.Run()
+}
