@@ -109,9 +109,6 @@ func newReader(t *testing.T) *reader {
 	bin := filepath.Join(dir, "bin")
 	must(os.Mkdir(bin, 0o700))
 	must(os.Symlink(self, filepath.Join(bin, "dht")))
-	root := repository(t, ".")
-	must(os.Mkdir(filepath.Join(dir, ".ci"), 0o700))
-	must(os.WriteFile(filepath.Join(dir, ".ci", "run"), []byte("#!/bin/sh\nexec '"+root+"/.ci/run' \"$@\"\n"), 0o700))
 	must(os.WriteFile(filepath.Join(dir, "Procfile"), []byte(contents(t, repository(t, "Procfile"))), 0o600))
 	config, ports := clusterFiles(t, dir)
 	r := &reader{t: t, dir: dir, ports: ports, env: append(os.Environ(),

@@ -1,9 +1,13 @@
 package redis_test
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
+
+	"dht/events/util/filelimit"
+	"dht/nodes/tcp"
 )
 
 // sectionsOf returns the names of the sections in the reply to an INFO command.
@@ -38,8 +42,12 @@ func TestInfo_Sections(t *testing.T) {
 		}
 	}
 	info := strings.Join(v.lines("INFO everything"), "\n") + "\n"
+	maxClients := "maxclients:10000"
+	if filelimit.Get() < 16_384 { // the server may have to admit fewer
+		maxClients = fmt.Sprint("maxclients:", tcp.MaxClients(10_000))
+	}
 	for _, want := range []string{`arch_bits:(64|32)`, `uptime_in_days:0`, `uptime_in_seconds:\d+`, `process_id:\d+`, `server_time_usec:\d{16}`,
-		`cluster_enabled:0`, `used_cpu_sys:\d+\.\d+`, `used_cpu_user:\d+\.\d+`, `connected_clients:1`, `maxclients:10000`, `tcp_port:\d+`} {
+		`cluster_enabled:0`, `used_cpu_sys:\d+\.\d+`, `used_cpu_user:\d+\.\d+`, `connected_clients:1`, maxClients, `tcp_port:\d+`} {
 		if !regexp.MustCompile(`(?m)^` + want + `$`).MatchString(info) {
 			t.Errorf("INFO has no line %s: %s", want, info)
 		}

@@ -40,10 +40,11 @@ func TestUserMessage(t *testing.T) {
 		&net.OpError{Op: "dial", Net: "tcp", Err: &net.DNSError{Name: "nohost", Err: "no such host"}}:              `unknown host "nohost"`,
 		&fs.PathError{Op: "lock", Path: "x/lock", Err: syscall.ENOLCK}:                                             "x/lock is on a file system without locks",
 		&fs.PathError{Op: "mkdir", Path: "x", Err: syscall.EROFS}:                                                  "x is on a read-only disk",
-		errors.New(transport.LoginAdvice):                                                                          "check NATS_USER",
-		&net.OpError{Op: "dial", Net: "tcp", Addr: addr, Err: syscall.EHOSTUNREACH}:                                "no route to host on 127.0.0.1:1",
-		context.DeadlineExceeded:                    "timed out",
-		errors.New("nats: Authorization Violation"): "login failed: set NATS_USER",
+
+		errors.New(transport.LoginAdvice):                                           "check NATS_USER",
+		&net.OpError{Op: "dial", Net: "tcp", Addr: addr, Err: syscall.EHOSTUNREACH}: "no route to host on 127.0.0.1:1",
+		context.DeadlineExceeded:                                                    "timed out",
+		errors.New("nats: Authorization Violation"):                                 "login failed: set NATS_USER",
 	} {
 		got := UserMessage(fmt.Errorf("start: %w", errors.Join(err)))
 		if !strings.HasPrefix(got, "start: "+want) || strings.Contains(got, "secret") {
