@@ -1,5 +1,5 @@
 # Runs the parts of .ci/run as parallel jobs on a clean Debian, and the short tests on macOS. Each night, and on
-# request, it runs the full tier.
+# request, it runs the full tier. Two jobs use the latest release of Go, so that they meet the next one by themselves.
 name: ci
 on:
   push:
@@ -21,8 +21,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [quick, tests long, race, chaos, sim, api systems, clients browser, packages, 386 arm fuzz, accidents windows,
-          search stress]
+        parts: [quick, tests long, race, chaos, sim, api systems, newer, clients browser, packages, 386 arm fuzz,
+          accidents windows, search stress]
         tier: ["${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'default' }}"]
         exclude:
           - {tier: default, parts: 386 arm fuzz}
@@ -51,6 +51,18 @@ jobs:
           restore-keys: ${{ matrix.parts }}-${{ hashFiles('**/go.sum') }}-
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run ${{ matrix.parts }}
+  stable:
+    name: all tests with the latest Go
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+      - run: go run . demo
+      - run: go test -timeout 30m ./...
   macos:
     name: short tests on macOS
     runs-on: macos-latest
@@ -59,5 +71,5 @@ jobs:
       - uses: actions/checkout@v6
       - uses: actions/setup-go@v6 # it caches modules and builds
         with:
-          go-version-file: go.mod
+          go-version: stable
       - run: go test -short ./...

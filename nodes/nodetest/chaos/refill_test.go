@@ -23,22 +23,27 @@ func TestRefill_UnderLoad(t *testing.T) {
 
 	l.run(c.endpoints(), c.awaitRecovery, func() (losses []fault) {
 		for i := range 3 {
-			loss := fault{what: name(i) + " loses its disk", from: time.Since(l.begun)}
-			c.stop(i, syscall.SIGKILL)
-			data := filepath.Join(c.dir, "data-"+name(i))
-			if _, err := os.Stat(data); err != nil {
-				t.Fatal(err)
-			}
-			if err := os.RemoveAll(data); err != nil {
-				t.Fatal(err)
-			}
-
-			// The next disk may be lost only once this one is full again.
-			c.start(i)
-			c.awaitReady(i)
-			loss.to = time.Since(l.begun)
-			losses = append(losses, loss)
+			losses = append(losses, c.replaceDisk(i, l.begun))
 		}
 		return losses
 	})
+}
+
+// replaceDisk kills node i, and starts it with an empty data directory.
+func (c *cluster) replaceDisk(i int, begun time.Time) fault {
+	loss := fault{what: name(i) + " loses its disk", from: time.Since(begun)}
+	c.stop(i, syscall.SIGKILL)
+	data := filepath.Join(c.dir, "data-"+name(i))
+	if _, err := os.Stat(data); err != nil {
+		c.t.Fatal(err)
+	}
+	if err := os.RemoveAll(data); err != nil {
+		c.t.Fatal(err)
+	}
+
+	// The next disk may be lost only once this one is full again.
+	c.start(i)
+	c.awaitReady(i)
+	loss.to = time.Since(begun)
+	return loss
 }

@@ -6,12 +6,13 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"dht/nodes/nodetest/needs"
 )
 
 // clockFile is the environment variable that names the file with a process's wall clock offset, in seconds.
@@ -55,9 +56,9 @@ func buildClock(t *testing.T) (program string) {
 	t.Helper()
 	buildingClock.Lock()
 	defer buildingClock.Unlock()
-	root, err := exec.Command("go", "env", "GOROOT").Output()
+	root, err := needs.OldestGo(t, "env", "GOROOT").Output()
 	if err != nil {
-		t.Skip("needs Go's tools")
+		t.Fatal(err)
 	}
 	source, dir := filepath.Join(strings.TrimSpace(string(root)), "src", "time"), t.TempDir()
 	text, err := os.ReadFile(filepath.Join(source, "time.go"))
@@ -84,8 +85,7 @@ func buildClock(t *testing.T) (program string) {
 		t.Fatal(err)
 	}
 	program = filepath.Join(dir, "dht")
-	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(dir, "overlay.json"),
-		"-o", program, ".")
+	build := needs.OldestGo(t, "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", program, ".")
 	build.Dir = "../../.."
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
