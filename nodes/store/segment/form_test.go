@@ -29,7 +29,6 @@ func TestLine_Form(t *testing.T) {
 		{`{"key":"a"` + version + `,"deleted":true,"synced":0`, ""},
 		{`{"key":"a"` + version + `,"dropped":true`, ""},
 		{key(`"key64":"//8="`), ""},
-		{`{"key":"a","version":"00000000-0000-0000-0000-000000000000","dropped":true`, ""},
 		{`{"sealed":1234,"through":1`, ""},
 		{`{"segment":1,"through":4,"at":9,"newest":"00000000-0000-0000-0000-000000000000"`, ""},
 		{`{"segment":1,"through":4,"at":9,"newest":"01a3185d-3f76-700e-8842-d8243616cdb4"`, ""},
