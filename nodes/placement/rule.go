@@ -3,10 +3,8 @@ package placement
 import (
 	"fmt"
 	"strconv"
-	"strings"
-	"unicode"
 
-	"golang.org/x/text/unicode/rangetable"
+	"dht/events/util/quote"
 )
 
 // Rule determines which keys a node claims, that is, matches and wants to store. [ParseRule] of r.String() returns r.
@@ -48,7 +46,7 @@ func (r Rule) Confines() bool { return r.only }
 // Hash is the hash function the rule uses, if it uses one.
 func (r Rule) Hash() (h Hash, ok bool) { return r.hash, r.kind == residue }
 
-// String is the rule's text in its normal form.
+// String is the rule's text in its normal form, from which the ID of a map is computed.
 func (r Rule) String() string {
 	if r.only && r.kind != nothing {
 		r.only = false
@@ -64,7 +62,7 @@ func (r Rule) String() string {
 		}
 		return fmt.Sprintf("%s %% %d in %d..%d", r.hash, r.mod, r.lo, r.hi)
 	case prefix:
-		return "prefix " + quotePrefix(r.prefix)
+		return "prefix " + quote.Stable(r.prefix)
 	case otherwise:
 		if r.weight > 1 {
 			return fmt.Sprintf("otherwise weight %d", r.weight)
@@ -72,22 +70,6 @@ func (r Rule) String() string {
 		return "otherwise"
 	}
 	return ""
-}
-
-// quotePrefix is [strconv.Quote] as of Go 1.26, which escapes the characters that Unicode 15 lacks. A newer Go knows
-// more characters. The normal form must not depend on that, because it determines the ID of a map.
-func quotePrefix(prefix string) string {
-	known := rangetable.Assigned("15.0.0")
-
-	var quoted strings.Builder
-	for _, r := range strconv.Quote(prefix) {
-		if unicode.Is(known, r) {
-			quoted.WriteRune(r)
-		} else {
-			quoted.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
-		}
-	}
-	return quoted.String()
 }
 
 // claims reports whether the rule is true for the key of d. An otherwise rule claims nothing: it receives the

@@ -151,6 +151,15 @@ func TestRecent_ExpireHasItsOwnID(t *testing.T) {
 	}
 }
 
+// An ID that one build has printed must work with another, whichever version of Unicode their Go knows.
+func TestRecent_IDIsStable(t *testing.T) {
+	const want = "da1a60d9a7" // of release 0.12.0 with Go 1.26
+	list := listMistakes(t, replay.RecentOptions{}, by("c:1", overwrite(0, "", "k/é", "k/\U0001fae9")...))
+	if len(list.Mistakes) != 1 || list.Mistakes[0].ID != want {
+		t.Errorf("got %+v, want one operation with the ID %s", list.Mistakes, want)
+	}
+}
+
 // A given TTL must not change which bursts form an operation.
 func TestRecent_ImportWithTTLsIsOneOperation(t *testing.T) {
 	lines := append(overwrite(1000, "", "k/old"), putAt("k/new", "v", 1000), withTTL(putAt("k/new", "v", 1100), 9000))
