@@ -37,7 +37,8 @@ func unmarshalError(err error) error {
 		return corrupt
 	}
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Field != "" {
-		return fmt.Errorf("the field %q has the wrong type, or is out of range", strings.ToLower(mismatch.Field))
+		name, _, _ := strings.Cut(mismatch.Field, ".") // Go 1.27 appends the index of an element
+		return fmt.Errorf("the field %q has the wrong type, or is out of range", strings.ToLower(name))
 	}
 
 	switch {
