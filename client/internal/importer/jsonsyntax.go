@@ -34,8 +34,8 @@ func syntaxError(raw []byte) error {
 	return fmt.Errorf("invalid JSON: %s, %s", cause, where)
 }
 
-// findBadEscape returns the index of the first byte that makes an escape sequence invalid, and explains it. The position
-// and the message that encoding/json gives for such an error differ between the versions of Go.
+// findBadEscape returns the index of the first byte that makes an escape sequence invalid, and explains it. The
+// position and the message that encoding/json gives for such an error differ between the versions of Go.
 func findBadEscape(raw []byte) (at int, cause string) {
 	for i := 0; i < len(raw)-1; i++ {
 		if raw[i] != '\\' {
