@@ -94,10 +94,10 @@ func addMachinesTo(t *testing.T, network *hosts.Network, root string, names ...s
 	return machines
 }
 
-// environ returns the environment of the machine's commands.
+// environ returns the environment of the machine's commands. They find the machine's own default cluster file.
 func (m machine) environ() []string {
 	return slices.Concat(os.Environ(), []string{"HOME=" + m.dir, "XDG_DATA_HOME=" + m.dir,
-		"XDG_CONFIG_HOME=" + filepath.Join(m.dir, ".config")}, m.env)
+		"XDG_CONFIG_HOME=" + filepath.Join(m.dir, ".config"), "XDG_STATE_HOME=", "DHT_CONFIG="}, m.env)
 }
 
 func isNode(command string) bool { return strings.Contains(command, " node ") }
