@@ -58,8 +58,9 @@ func (s *recentScan) absent(from, to int64) map[string]error {
 // oneKeyMark replaces the first random digit in the tag of a command that can write only one key. It is no hexadecimal
 // digit, so no other tag has it.
 const (
-	oneKeyMark = "k"
-	timeDigits = 8 // precede it; see [events.NewCommand]
+	oneKeyMark   = "k"
+	timeDigits   = 8 // precede it; see [events.NewCommand]
+	randomDigits = 7 // follow it
 )
 
 // ForOneKey returns the author of a command, with the mark that it writes only one key. A search that finds that key
@@ -72,7 +73,10 @@ func ForOneKey(command events.Author) events.Author {
 	return events.Author(kind + ":" + tag[:timeDigits] + oneKeyMark + tag[timeDigits+1:]).As(command.Login())
 }
 
+// isForOneKey requires the exact form of [ForOneKey], because a client may choose any tag, such as "cleanup-keys".
 func isForOneKey(a events.Author) bool {
 	_, tag, _ := strings.Cut(string(a.Operation()), ":")
-	return len(tag) > timeDigits && strings.HasPrefix(tag[timeDigits:], oneKeyMark)
+	began, random, _ := strings.Cut(tag, oneKeyMark)
+	isHex := strings.Trim(began+random, "0123456789abcdef") == ""
+	return isHex && len(began) == timeDigits && len(random) == randomDigits
 }

@@ -137,3 +137,43 @@ func TestStateAt_UndoOfAMovedDelete(t *testing.T) {
 		}
 	}
 }
+
+// Only the tags of dht's own commands can have the mark for one key.
+func TestRecent_IncompleteWhateverTheTag(t *testing.T) {
+	for _, author := range []events.Author{"cron:cleanup-keys", "cron:20270104k8s", "cron:cleanup-keysonly"} {
+		c := journals{"box": by(author, deleteAll(0, "notes/a")...), "phone": nil}.cluster(1)
+		list, err := c.Recent(replay.RecentOptions{})
+		if err != nil || len(list.Mistakes) != 1 || list.Mistakes[0].Incomplete == nil {
+			t.Errorf("%s: got %+v and %v, want an incomplete operation", author, list.Mistakes, err)
+		}
+	}
+}
+
+// The node that has marked a delete first stops between the search and the undo. The delete must not pass for a later
+// write then, nor a real one for part of the operation because repair has copied the delete much later.
+func TestRecent_EndHoldsWithoutAMinority(t *testing.T) {
+	author := command("dht delete", -1000)
+	markedAt := func(ms int64) []history.Line { return by(author, deleteAll(ms, "k")...) }
+	endOf := func(nodes journals) int64 {
+		list, err := nodes.cluster(3).Recent(replay.RecentOptions{})
+		if err != nil || len(list.Mistakes) != 1 {
+			t.Fatalf("got %+v and %v, want one operation", list.Mistakes, err)
+		}
+		return list.Mistakes[0].End
+	}
+
+	nodes := journals{"a": markedAt(900), "b": markedAt(300), "c": markedAt(0)}
+	end := endOf(nodes)
+	nodes["c"] = nil
+	writes, err := nodes.cluster(3).WritesSince(end, replay.Selection{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if isLater, err := writes.Has([]byte("k")); isLater || err != nil || end != at+300 {
+		t.Errorf("the operation ends at %d; its delete is later: %t, %v", end-at, isLater, err)
+	}
+
+	if end := endOf(journals{"a": markedAt(0), "b": markedAt(60_000), "c": nil}); end > at+5000 {
+		t.Errorf("with a late copy, the operation ends at %d", end-at)
+	}
+}

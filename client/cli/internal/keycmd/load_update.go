@@ -12,6 +12,7 @@ import (
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
+	"dht/nodes/database"
 )
 
 // A load with --into updates a prefix, as when an edited configuration is loaded again. It lists the prefix first.
@@ -154,7 +155,13 @@ func (l *loader) undoCommand(ctx context.Context, a *app.App, c *client.Client, 
 	if canUndo, _ := keepsHistory(ctx, c); id == "" || !canUndo || !recordsAuthors(ctx, c) {
 		return ""
 	}
-	return undoSearchCommand(a, "", expiring, id)
+
+	// With a prefix, the undo does not need the nodes that store only other keys.
+	prefix := l.into
+	if space := database.SpaceOf([]byte(l.into)); space != "" { // see [loader.destination]
+		prefix = string(space)
+	}
+	return undoSearchCommand(a, prefix, expiring, id)
 }
 
 // describeUpdate prints the keys that have changed, those that stay, and how to undo the load.
