@@ -178,7 +178,7 @@ func (c *committer) handleError(err error) error {
 // setFull records whether the log is full. It logs at most once a minute, because the state flaps when only small
 // writes fit.
 func (c *committer) setFull(full bool, why error) {
-	if c.full == full {
+	if c.full == full && !writeProtected(why) { // a full disk may become read-only too
 		return
 	}
 

@@ -197,6 +197,15 @@ func (j *Journal) WasFull() bool {
 	return j.wasFull
 }
 
+// IsUnwritable reports whether the log refuses even metadata: its disk is read-only, or it is full and has no spare
+// space, as a stream. A full disk still takes metadata.
+func (j *Journal) IsUnwritable() bool {
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	why := cmp.Or(j.err, j.full)
+	return writeProtected(why) || errors.Is(why, events.ErrReadOnly)
+}
+
 // stopped returns the error for writers if writes have stopped, or nil.
 func (j *Journal) stopped() error {
 	err := j.Err()

@@ -92,6 +92,9 @@ func TestNode_FullDisk(t *testing.T) {
 		!strings.Contains(text, `"unready":"node is read-only`) {
 		t.Errorf("status on a full disk: %d %s; want read-only", status, text)
 	}
+	if node.node.Info().Unwritable {
+		t.Error("a full disk counts as unwritable, although it takes a new map")
+	}
 	if status, text := send("GET", "healthz", ""); status != 200 {
 		t.Errorf("healthz on a full disk: %d %s; want 200", status, text)
 	}

@@ -22,6 +22,7 @@ func (n *Node) describe(info *events.Info) {
 	info.History.MaxBytes = historySize(n.settings, n.config)
 
 	info.Damaged = n.store.IsDamaged()
+	info.Unwritable = n.store.IsUnwritable()
 	info.RedisError = n.redisError()
 	info.Refusals = n.refusals.Counts()
 	info.Revoked = n.settings.RevokedNodes()

@@ -44,6 +44,9 @@ func TestNode_ReadOnlyDisk(t *testing.T) {
 			!strings.Contains(text, `"unready":"node is read-only`) {
 			t.Errorf("status: %d %s; want read-only", status, text)
 		}
+		if !node.node.Info().Unwritable {
+			t.Error("the node does not report that its disk is unwritable")
+		}
 		select {
 		case err := <-node.Failed():
 			t.Errorf("the node failed: %v", err)

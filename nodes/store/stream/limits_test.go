@@ -49,8 +49,14 @@ func TestOpen_StreamIsFull(t *testing.T) {
 	if err := h.Store.Close(); err != nil {
 		t.Fatal(err)
 	}
-	h.Store = open(t, conn, "linux", store.Options{})
+	j := open(t, conn, "linux", store.Options{})
+	h.Store = j
 	h.Want(want)
+
+	err = j.SetMaps(events.MapID{Epoch: 2}, nil)
+	if !errors.Is(err, events.ErrReadOnly) || !j.IsUnwritable() {
+		t.Errorf("a new map: %v, and IsUnwritable = %t; want ErrReadOnly and true", err, j.IsUnwritable())
+	}
 }
 
 // A server without storage left makes the journal read-only, although its error differs from that of a full stream.
