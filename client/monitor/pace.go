@@ -68,9 +68,13 @@ func (p Pace) Next(change client.Moving, now time.Time) (Progress, Pace) {
 		if why := c.obstacle(); why != "" {
 			obstacles = append(obstacles, c.Name+", "+why)
 		}
+
+		// A node that could not adopt the map still reports its former rule.
+		isStuck := c.ServesNothing && c.cluster.Epoch < p.epoch
+		isHandingOver := c.Rule == "" && !c.hasHandedOver
 		if !c.Up {
 			progress.Down = append(progress.Down, c.Name)
-		} else if c.Rule == "" && !c.hasHandedOver {
+		} else if isHandingOver || isStuck {
 			progress.Leaving = append(progress.Leaving, c)
 		}
 	}

@@ -69,9 +69,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Records of {{ $labels.instance }} are damaged on its disk"
-          description: >-
-            Check the disk. Stop the node and run `dht fsck`, which lists the damaged records; `--repair` moves them
-            aside. With several copies, the other nodes restore the lost records.
+          description: Follow `dht doctor` before you stop the node, because its memory may have the last good copy.
       - alert: DhtCertificateEnds
         expr: dht_certificate_end_seconds - time() < 30 * 86400
         for: 1m

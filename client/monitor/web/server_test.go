@@ -73,6 +73,19 @@ func TestServer_CloseTwice(t *testing.T) {
 	}
 }
 
+// A merge may find damage without any request failing. The alert must be raised while a dump can still save the keys.
+func TestMetrics_DamageFoundLater(t *testing.T) {
+	c := newCluster(t)
+	for isDamaged, want := range map[bool]string{false: "dht_damaged_places 0\n", true: "dht_damaged_places 1\n"} {
+		p := c.page(func(b *web.Backend) {
+			b.Info = func() events.Info { return events.Info{Damaged: isDamaged} }
+		})
+		if text := string(p.request("GET", "/metrics", nil).body); !strings.Contains(text, want) {
+			t.Errorf("%q is missing from\n%s", want, text)
+		}
+	}
+}
+
 func TestMetrics(t *testing.T) {
 	c := newCluster(t)
 	var unready error
