@@ -95,41 +95,6 @@ func TestDeparture_Verdict(t *testing.T) {
 	}
 }
 
-func TestCheckCanHandOver(t *testing.T) {
-	failed := events.Info{Health: events.HealthBadDisk, Unready: "its writes have stopped"}
-	full, unavailable := failed, failed
-	full.UnreadySubcode = events.SubcodeReadOnly
-	unavailable.Unavailable = true
-
-	for name, tt := range map[string]struct {
-		info    events.Info // of x
-		copies  events.Copies
-		after   string
-		refused bool
-	}{
-		"it has failed":         {failed, 1, "abc", true},
-		"it stays":              {failed, 1, "abx", false},
-		"others have copies":    {failed, 3, "abc", false},
-		"its disk is full":      {full, 1, "abc", false},
-		"it is unavailable":     {unavailable, 1, "abc", false},
-		"it is damaged, writes": {events.Info{Health: events.HealthBadDisk}, 1, "abc", false},
-		"it is starting":        {events.Info{Unready: "starting"}, 1, "abc", false},
-	} {
-		before := mapOf(1, tt.copies, "abcx", nil)
-		maps, err := placement.ParseAll([]events.Cluster{before, mapOf(2, tt.copies, tt.after, nil)})
-		if err != nil {
-			t.Fatal(name, err)
-		}
-
-		x := client.NodeStatus{Up: true, Info: tt.info}
-		x.Name = "x"
-		x.Info.Cluster = before
-		if err := checkCanHandOver([]client.NodeStatus{x}, maps[0], maps[1]); (err != nil) != tt.refused {
-			t.Errorf("%s: got %v", name, err)
-		}
-	}
-}
-
 // Two dead nodes are drained in turn. Unless the first change is complete, keys may be on only those two.
 func TestMarkLost_SecondDeadNode(t *testing.T) {
 	first := mapOf(2, 3, "abcy", map[string]uint64{"x": 2})

@@ -20,12 +20,13 @@ const rulesExample = `  dht rules
 
 const applyHelp = `Apply the nodes, rules and copies of a cluster file to a running cluster.
 
-With --rule, only the rules of the named nodes change, also in your cluster
-file. The order of the nodes stays.
+With --rule, only the rules of the named nodes change, and the nodes keep their
+order. Your cluster file gets the new rules too, if it was up to date.
 
-The command shows which keys will move, asks for confirmation, and displays the
-progress. The cluster keeps serving. More than half of the nodes must be up to
-begin a change. It completes once all affected nodes are up.
+The command shows which keys will move, and warns if some become unavailable,
+as when they move to a node that is down. It asks for confirmation, and displays
+the progress. More than half of the nodes must be up to begin a change. It
+completes once all affected nodes are up.
 
 Start a new node with the new file before you apply it; the node waits until it
 is added. Keep a removed node running until the command says that it may be
@@ -58,10 +59,9 @@ const applyExample = `  dht apply --rule 'linux=md5 % 2 == 0' --rule mac=otherwi
 
 const drainHelp = `Move a node's keys to the other nodes, and remove it from the cluster.
 
-The cluster keeps serving. Keep the node running until the command says that it
-may be stopped. Then remove it from the cluster file too, or the next dht apply
-would add it again. The keys' history stays on the node, and can be read only
-while it runs.
+Keep the node running until the command says that it may be stopped. Then remove
+it from the cluster file too, or the next dht apply would add it again. The
+keys' history stays on the node, and can be read only while it runs.
 
 If too few nodes remain for the number of copies, a node whose rule is "nothing"
 or ends in "only" gets all keys. The command warns and asks about that first.
@@ -95,10 +95,13 @@ With several copies, it does so if the other nodes are empty too.
 
 This command confirms that the data is lost. The node then reports its former
 keys as not found, and accepts writes. Copies on other nodes are not given up.
-With several copies, run it for each node that dht status names.`
+With several copies, run it for each node that dht status names.
+
+Then load a dump with --missing, which keeps the newer values of other keys.
+Keys that were deleted since the dump return, also on the other nodes.`
 
 const confirmLossExample = `  dht confirm-loss mac
-  dht load monday.jsonl`
+  dht load monday.jsonl --missing`
 
 const balanceHelp = `Propose weights that match each node's disk space, and show what would move.
 

@@ -191,7 +191,7 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, st
 
 	notes := changeNotes(a, before, after, c, stored)
 	if prefixes {
-		notes = append(notes, prefixNote)
+		notes = append(notes, prefixNote(after))
 	}
 	if len(c.Moves) > 0 && len(notes) > 0 {
 		fmt.Fprintln(a.Out)

@@ -1,0 +1,82 @@
+package clustercmd
+
+import (
+	"fmt"
+	"slices"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+// A change of the map can make readable keys unavailable if a node is impaired:
+//
+//   - One that is down, or lacks its data, does not serve the keys that move to it. The change is only warned of,
+//     because a lost machine must stay removable.
+//   - A damaged one cannot tell that it lacks a key, and so refuses keys that move to it or from it.
+//   - One that cannot write cannot adopt the new map, and stops serving when it learns of that map.
+
+// cannotAdoptMap reports whether a running node would fail to store a new map. A full disk has spare space for that.
+func cannotAdoptMap(n client.NodeStatus) bool {
+	hasFailed := n.Info.Health == events.HealthBadDisk && n.Info.Unready != ""
+	mayBeFull := n.Info.UnreadySubcode == events.SubcodeReadOnly && !n.Info.Unwritable
+	return serves(n) && hasFailed && !mayBeFull
+}
+
+func namesOf(nodes []client.NodeStatus, selects func(client.NodeStatus) bool) (names []string) {
+	for _, n := range nodes {
+		if selects(n) {
+			names = append(names, n.Name)
+		}
+	}
+	return names
+}
+
+// checkCanHandOver refuses any successor of the current map while nodes that cannot adopt it may have the only copies
+// of some keys.
+func checkCanHandOver(nodes []client.NodeStatus, current *placement.Map) error {
+	holders := soleHolders(nodes, current, namesOf(nodes, cannotAdoptMap))
+	if len(holders) == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: any change would hide the keys of %s, which cannot store a new cluster map: %s; "+
+		"nothing was changed: follow dht doctor first", events.ErrRefused, holders[0],
+		statusOf(nodes, holders[0]).Info.Unready)
+}
+
+// warnImpaired prints the result of [impairedWarnings], also with --quiet.
+func warnImpaired(a *app.App, nodes []client.NodeStatus, before, after *placement.Map, moves []placement.Move) {
+	for _, warning := range impairedWarnings(nodes, before, after, moves) {
+		fmt.Fprintln(a.Err, a.Err.Warn("Warning:"), warning)
+	}
+}
+
+// impairedWarnings returns a sentence for each impaired node through which a change makes keys unavailable. It leaves
+// out the nodes that the other copies can do without.
+func impairedWarnings(nodes []client.NodeStatus, before, after *placement.Map, moves []placement.Move) (list []string) {
+	impaired := namesOf(nodes, func(n client.NodeStatus) bool { return !serves(n) || n.Info.Damaged || cannotAdoptMap(n) })
+	neededBefore := before.Needs(nil, []*placement.Map{}).Blocking(impaired)
+
+	for _, name := range after.Needs(nil, []*placement.Map{before}).Blocking(impaired) {
+		// With fewer copies, keys come to depend on a node although none move to it.
+		gains := !slices.Contains(neededBefore, name) ||
+			slices.ContainsFunc(moves, func(m placement.Move) bool { return m.To == name })
+		loses := slices.ContainsFunc(moves, func(m placement.Move) bool { return m.From == name })
+
+		switch n := statusOf(nodes, name); {
+		case cannotAdoptMap(n):
+			list = append(list, name+" cannot store a new cluster map, so its keys would become unavailable. "+
+				"Follow dht doctor first.")
+		case !n.Up && gains:
+			list = append(list, name+" is down, so the keys that move to it become unavailable until it is back.")
+		case !serves(n) && gains:
+			list = append(list, name+" does not serve, so the keys that move to it become unavailable. "+
+				"Follow dht doctor first.")
+		case n.Info.Damaged && (gains || loses):
+			list = append(list, name+" has damaged data, so the keys that move to or from it may become unavailable. "+
+				"Follow dht doctor first.")
+		}
+	}
+	return list
+}
