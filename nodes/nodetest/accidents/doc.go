@@ -6,4 +6,6 @@
 // root. A seed draws which disks and machines fail, but not the timing. Disks are absent or damaged, directories are
 // restored from backups, and machines crash during a drain. accidents_test.go lists what must hold after each event,
 // and after each verdict of dht status and dht drain.
+//
+// onecopy_test.go draws nothing. It pairs each trouble of one node with each command that its owner may then run.
 package accidents

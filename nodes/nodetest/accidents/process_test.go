@@ -18,7 +18,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// portVariable makes the test binary act as dht. Its value is the first of the ports that a new node gets.
+// portVariable makes the test binary act as dht. Its value is the first of the ports that a new node gets, or 0
+// for the default ports.
 const portVariable = "DHT_ACCIDENTS_PORT"
 
 // defaultPorts is the table from which dht init, invite and join take the ports of a new node. No flag changes them,
@@ -41,7 +42,7 @@ func TestMain(m *testing.M) {
 	}
 
 	if port, err := strconv.Atoi(os.Getenv(portVariable)); err == nil {
-		for i := range defaultPorts {
+		for i := 0; i < n && port != 0; i++ {
 			defaultPorts[i].first = port + i
 		}
 		os.Exit(cli.Main())
@@ -65,20 +66,11 @@ type process struct {
 // startProcess runs dht as the user whose home directory is home. port is the value of [portVariable].
 func startProcess(t *testing.T, home string, port int, args ...string) *process {
 	t.Helper()
-	program, err := os.Executable()
-	check(t, err)
-
-	p := &process{t: t, cmd: exec.Command(program, args...), exited: make(chan struct{})}
+	p := &process{t: t, cmd: exec.Command(executable(t), args...), exited: make(chan struct{})}
 	p.cmd.Dir = home
 	p.cmd.Stdout = p
 	p.cmd.Stderr = p
-	p.cmd.Env = []string{
-		"HOME=" + home,
-		"XDG_CONFIG_HOME=" + home + "/.config", // macOS has other defaults
-		"XDG_DATA_HOME=" + home + "/.local/share",
-		"GORACE=atexit_sleep_ms=0", // otherwise every race-built process ends a second late
-		portVariable + "=" + strconv.Itoa(port),
-	}
+	p.cmd.Env = environment(home, port)
 	check(t, p.cmd.Start())
 
 	go func() {
@@ -93,6 +85,23 @@ func startProcess(t *testing.T, home string, port int, args ...string) *process 
 		}
 	})
 	return p
+}
+
+func executable(t *testing.T) string {
+	program, err := os.Executable()
+	check(t, err)
+	return program
+}
+
+// environment returns the variables with which the test binary acts as dht; see [startProcess].
+func environment(home string, port int) []string {
+	return []string{
+		"HOME=" + home,
+		"XDG_CONFIG_HOME=" + home + "/.config", // macOS has other defaults
+		"XDG_DATA_HOME=" + home + "/.local/share",
+		"GORACE=atexit_sleep_ms=0", // otherwise every race-built process ends a second late
+		portVariable + "=" + strconv.Itoa(port),
+	}
 }
 
 func (p *process) Write(b []byte) (int, error) {
