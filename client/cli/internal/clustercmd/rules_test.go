@@ -18,7 +18,10 @@ func TestPrefixNote_NamesShadowedNodes(t *testing.T) {
 		{1, `otherwise,prefix "us/",prefix "eu/"`, ""},
 		{1, `md5 % 2 == 0,prefix "eu/",otherwise`, "b"},
 		{1, `prefix "eu/",prefix "eu/de/",otherwise`, "b"},
-		{1, `prefix "eu/",prefix "eu/",prefix "eu/",otherwise`, "bc"},
+		{1, `prefix "eu/de/",prefix "eu/" only,otherwise`, ""},
+		{1, `prefix "eu/" only,prefix "eu/",otherwise`, "b"},
+		{1, `prefix "eu/",md5 % 2 == 0,sha1 % 3 == 0,otherwise`, ""},
+		{1, `md5 % 2 == 0,sha1 % 3 == 0,prefix "eu/",otherwise`, "c"},
 		{2, `md5 % 2 == 0,prefix "eu/",otherwise`, ""},
 		{events.EveryMatch, `md5 % 2 == 0,prefix "eu/",otherwise`, ""},
 	} {
