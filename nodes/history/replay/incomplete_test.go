@@ -140,7 +140,9 @@ func TestStateAt_UndoOfAMovedDelete(t *testing.T) {
 
 // Only the tags of dht's own commands can have the mark for one key.
 func TestRecent_IncompleteWhateverTheTag(t *testing.T) {
-	for _, author := range []events.Author{"cron:cleanup-keys", "cron:20270104k8s", "cron:cleanup-keysonly"} {
+	for _, author := range []events.Author{
+		"cron:cleanup-keys", "cron:cleanup-keysonly", "cron:20270104k8", "cron:k1234567",
+	} {
 		c := journals{"box": by(author, deleteAll(0, "notes/a")...), "phone": nil}.cluster(1)
 		list, err := c.Recent(replay.RecentOptions{})
 		if err != nil || len(list.Mistakes) != 1 || list.Mistakes[0].Incomplete == nil {
@@ -171,6 +173,13 @@ func TestRecent_EndHoldsWithoutAMinority(t *testing.T) {
 	}
 	if isLater, err := writes.Has([]byte("k")); isLater || err != nil || end != at+300 {
 		t.Errorf("the operation ends at %d; its delete is later: %t, %v", end-at, isLater, err)
+	}
+
+	// The delete that was marked first is the last to reach a majority.
+	second := by(author, deleteAll(100, "l")...)
+	nodes = journals{"a": append(markedAt(900), second...), "b": append(markedAt(0), second...), "c": nil}
+	if end := endOf(nodes); end != at+900 {
+		t.Errorf("with two keys, the operation ends at %d", end-at)
 	}
 
 	if end := endOf(journals{"a": markedAt(0), "b": markedAt(60_000), "c": nil}); end > at+5000 {

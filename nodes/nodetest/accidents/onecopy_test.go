@@ -74,6 +74,32 @@ func TestOneCopy_NothingGetsWorse(t *testing.T) {
 	}
 }
 
+// A node that cannot write blocks new maps, and nothing else.
+func TestOneCopy_WhatNeedsNoNewMap(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newTrio(t)
+	c.deleteDirectory()
+
+	c.advised(c.dht("invite", "pi", "--dry-run").succeed(), `mac cannot store a new cluster map`)
+	c.advised(c.dht("drain", "linux", "--dry-run").succeed(), `mac cannot store a new cluster map`)
+
+	live := c.dht("rules", "--live", "--quiet").succeed()
+	file := c.path("home/new.toml")
+	check(t, os.WriteFile(file, []byte(`history_size = "20MB"`+"\n"+live), 0o600))
+	c.advised(c.dht("apply", file, "--yes").succeed(), `history_size`)
+
+	c.stop("android")
+	needs.Until(t, "android counts as down", func() bool { return strings.Contains(c.status(), "android is down") })
+	for _, invitee := range []string{"--user=ada", "android"} {
+		if token, output := awaitToken(c.dht("invite", invitee, "--yes")); token == "" {
+			t.Errorf("dht invite %s prints no token:\n%s", invitee, output)
+		}
+	}
+}
+
 func checkChange(c *trio, trouble trouble, change func(*trio) string) {
 	trouble.happen(c)
 	before := c.read("android")
@@ -147,17 +173,22 @@ func (c *trio) applyFileAndRule() string {
 func (c *trio) invite(rule string) string {
 	port := needs.Ports(c.t, len(defaultPorts))
 	invite := startProcess(c.t, c.home, port, "invite", "pi", "--rule", rule, "--yes")
-	needs.Until(c.t, "dht invite prints a token or ends", func() bool {
-		return invite.hasExited() || tokenPattern.MatchString(invite.output())
-	})
-	token := tokenPattern.FindString(invite.output())
+	token, output := awaitToken(invite)
 	if token == "" {
-		return invite.output()
+		return output
 	}
 
 	c.newcomer = startProcess(c.t, c.t.TempDir(), port, "join", strings.TrimSpace(token))
 	first, rest, _ := strings.Cut(c.interruptIfStalled(invite), token)
 	return first + strings.ReplaceAll(rest, "unavailable", "[too late]")
+}
+
+// awaitToken returns the token that dht invite prints, or "" if the command ends without one.
+func awaitToken(invite *process) (token, output string) {
+	needs.Until(invite.t, "dht invite prints a token or ends", func() bool {
+		return invite.hasExited() || tokenPattern.MatchString(invite.output())
+	})
+	return tokenPattern.FindString(invite.output()), invite.output()
 }
 
 // doctor returns the output of dht doctor on one line.
