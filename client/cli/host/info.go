@@ -35,6 +35,12 @@ func (n *Node) describe(info *events.Info) {
 	}
 }
 
+// handleProbe serves [disk.ProbeVerb].
+func (n *Node) handleProbe([]byte) ([]byte, error) {
+	n.store.Probe()
+	return events.EncodeInfo(n.node.Info())
+}
+
 // startSettings returns a checksum of each setting that the node reads only when it starts. Comparing the checksums
 // with those of the cluster file shows whether the node needs a restart.
 func startSettings(c *configs.Config, self configs.Node) map[string]uint32 {

@@ -28,7 +28,8 @@ type trouble struct {
 var troubles = []trouble{
 	{"healthy", func(*trio) {}, nil},
 	{"off", (*trio).turnOff, (*trio).turnOn},
-	{"read-only", (*trio).makeReadOnly, (*trio).makeWritable},
+	{"read-only before its start", (*trio).makeReadOnly, (*trio).makeWritable},
+	{"read-only while idle", (*trio).abortDisk, (*trio).repairDisk},
 	{"deleted", (*trio).deleteDirectory, (*trio).replaceDirectory},
 	{"damaged before its start", (*trio).damageWhileStopped, (*trio).repair},
 	{"damaged after its start", (*trio).damageWhileRunning, (*trio).repair},
@@ -83,7 +84,7 @@ func TestOneCopy_WhatNeedsNoNewMap(t *testing.T) {
 	c := newTrio(t)
 	c.deleteDirectory()
 
-	c.advised(c.dht("invite", "pi", "--dry-run").succeed(), `mac cannot store a new cluster map`)
+	c.advised(c.dht("invite", "pi", "--dry-run").succeed(), `(?s)mac cannot store .*pi cannot be invited yet`)
 	c.advised(c.dht("drain", "linux", "--dry-run").succeed(), `mac cannot store a new cluster map`)
 
 	live := c.dht("rules", "--live", "--quiet").succeed()
@@ -231,17 +232,21 @@ func (c *trio) turnOn(advice string) {
 	c.start("mac")
 }
 
-func (c *trio) makeReadOnly() {
+// mount mounts something at dir until the test ends, or skips the test if that is impossible here.
+func (c *trio) mount(dir string, args ...string) {
 	if os.Geteuid() != 0 {
 		c.t.Skip("only root can mount a disk")
 	}
-
-	c.stop("mac")
-	dir := c.dataDir("mac")
-	if out, err := exec.Command("mount", "--bind", "-o", "ro", dir, dir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("mount", append(args, dir)...).CombinedOutput(); err != nil {
 		c.t.Skipf("a disk cannot be mounted here: %v, %s", err, out)
 	}
 	c.t.Cleanup(func() { _ = exec.Command("umount", "--lazy", dir).Run() }) // it may be unmounted already
+}
+
+func (c *trio) makeReadOnly() {
+	c.stop("mac")
+	dir := c.dataDir("mac")
+	c.mount(dir, "--bind", "-o", "ro", dir)
 	c.start("mac")
 	c.awaitKeys(len(trioKeys))
 }
@@ -251,6 +256,33 @@ func (c *trio) makeWritable(advice string) {
 	c.advised(advice, `make the disk writable.* restart`)
 	c.stop("mac")
 	check(c.t, exec.Command("umount", "--lazy", c.dataDir("mac")).Run())
+	c.start("mac")
+}
+
+// abortDisk moves mac to a disk of its own, which the kernel then makes read-only, as after a fault.
+func (c *trio) abortDisk() {
+	needs.Programs(c.t, "mkfs.ext4")
+	c.stop("mac")
+	dir := c.dataDir("mac")
+	check(c.t, c.shell("truncate -s 16M image && mkfs.ext4 -q -d "+dir+" image"))
+	c.mount(dir, "-o", "loop,errors=remount-ro", c.path("image"))
+	c.start("mac")
+	c.awaitHealthy()
+	check(c.t, exec.Command("mount", "-o", "remount,abort", dir).Run())
+}
+
+// repairDisk begins with a refused change, since nothing else shows the fault of an idle node.
+func (c *trio) repairDisk(string) {
+	c.advised(asInstalled(c.change("drain", "mac")), `follow dht doctor`)
+	advice := c.doctor()
+	c.saveKeys(advice)
+	c.advised(advice, `copy the data directory to one that is`)
+
+	c.stop("mac")
+	dir := c.dataDir("mac")
+	check(c.t, replaceDir(c.path("copy"), dir))
+	check(c.t, exec.Command("umount", "--lazy", dir).Run())
+	check(c.t, replaceDir(dir, c.path("copy")))
 	c.start("mac")
 }
 

@@ -7,6 +7,10 @@ type Usage struct {
 	Remote     string // the kind of storage if it is not a local disk, such as "NFS"
 }
 
+// ProbeVerb is the management verb that makes a node try a write, and then return its info. A node that is idle does
+// not notice otherwise that its disk has become read-only.
+const ProbeVerb = "probe-disk"
+
 const (
 	// SpareSpace is the free space that moving keys must leave, for new writes and for merging the journal.
 	SpareSpace = 64 << 20

@@ -1,13 +1,16 @@
 package clustercmd
 
 import (
+	"context"
 	"fmt"
 	"slices"
+	"sync"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/events"
 	"dht/nodes/placement"
+	"dht/nodes/store/disk"
 )
 
 // A change of the map can make readable keys unavailable if a node is impaired:
@@ -16,6 +19,24 @@ import (
 //     because a lost machine must stay removable.
 //   - A damaged one cannot tell that it lacks a key, and so refuses keys that move to it or from it.
 //   - One that cannot write cannot adopt the new map, and stops serving when it learns of that map.
+
+// probeDisks lets the nodes that seem healthy try a write, and updates the status of those that cannot. A node that
+// does not answer, or is too old for the request, keeps its status.
+func probeDisks(ctx context.Context, c *client.Client, nodes []client.NodeStatus) {
+	var probes sync.WaitGroup
+	for i, n := range nodes {
+		if !serves(n) || n.Info.Health == events.HealthBadDisk {
+			continue
+		}
+		probes.Go(func() {
+			reply, _ := c.Manage(ctx, n.Name, disk.ProbeVerb, nil)
+			if info, err := events.DecodeInfo(reply); err == nil && info.Unwritable {
+				nodes[i].Info = info
+			}
+		})
+	}
+	probes.Wait()
+}
 
 // cannotAdoptMap reports whether a running node would fail to store a new map. A full disk has spare space for that.
 func cannotAdoptMap(n client.NodeStatus) bool {
