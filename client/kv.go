@@ -46,14 +46,15 @@ func (c *Client) Create(ctx context.Context, key, value []byte, opts ...Option) 
 // Update stores value under key only if the current value has the given version, as returned by an earlier get or
 // write. Otherwise it changes nothing and returns [events.ErrConditionFailed], with the status [events.StatusUnchanged]
 // and the current version in [Result.Before], which is zero if the key does not exist. It is shorthand for [Client.Put]
-// with [IfVersion].
+// with [IfVersion]. Like any put, it drops the key's TTL, unless it is given [TTL] or [ExpireAt].
 func (c *Client) Update(ctx context.Context, key, value []byte, version events.Version,
 	opts ...Option) (Result, error) {
 	return c.Put(ctx, key, value, append(opts[:len(opts):len(opts)], IfVersion(version))...)
 }
 
 // Add atomically adds n, which may be negative, to the decimal integer stored under key, and returns the sum. A
-// missing key counts as 0. The expiry time is preserved.
+// missing key counts as 0. The expiry time is preserved. Add takes no [TTL]: to give a counter one, first call
+// [Client.Create] with the value "0" and that option.
 //
 // Errors are those of [Client.Put], and [events.ErrNotNumber] if the value is not an integer or the sum would
 // overflow. After [events.ErrUnknown] the addition may have been applied, so repeating it may count twice.

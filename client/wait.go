@@ -28,7 +28,8 @@ import (
 type wait struct {
 	client   *Client
 	cancel   context.CancelFunc
-	deadline time.Time // a patient wait may give up earlier
+	release  func() bool // unties cancel from [Client.Close]
+	deadline time.Time   // a patient wait may give up earlier
 
 	mu       sync.Mutex  // guards the fields below
 	timer    *time.Timer // nil for an explicit timeout, and after stop
@@ -49,6 +50,7 @@ type exchange struct {
 func (c *Client) startWait(ctx context.Context, deadline time.Time, patient bool) (context.Context, *wait) {
 	w := &wait{client: c, deadline: deadline, progress: time.Now()}
 	ctx, w.cancel = withDeadline(ctx, deadline)
+	w.release = context.AfterFunc(c.ctx, w.cancel) // a shared transport stays open
 	if patient {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -59,6 +61,7 @@ func (c *Client) startWait(ctx context.Context, deadline time.Time, patient bool
 
 func (w *wait) stop() {
 	w.cancel()
+	w.release()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer != nil {
@@ -221,6 +224,10 @@ func (c *Client) clusterTimeout() time.Duration {
 // requestNode sends one message to a node, and waits for a reply that take accepts.
 func (c *Client) requestNode(ctx context.Context, node string, op events.Op, take func(reply []byte) bool,
 	reqs ...events.Request) error {
+	if err := c.checkOpen(); err != nil {
+		return err
+	}
+
 	caller := ctx
 	deadline, _ := c.deadline(ctx)
 	ctx, w := c.startWait(ctx, deadline, c.patient)

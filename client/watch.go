@@ -196,7 +196,31 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	if bus == nil {
 		return nil, ErrNoBus
 	}
+	if err := c.checkOpen(); err != nil {
+		return nil, err
+	}
 
+	// Close must end the waits below too, although it may leave the connection open.
+	w := new(watch)
+	w.ctx, w.stop = context.WithCancelCause(ctx)
+	defer context.AfterFunc(c.ctx, func() { w.stop(errClientClosed) })()
+
+	var err error
+	if w.feed, err = c.openFeed(w.ctx, bus, o, h); err != nil {
+		w.stop(err)
+		return nil, cmp.Or(c.checkOpen(), err)
+	}
+	if !w.spawn(c, func() { w.stop(w.supervise(c, bus)); w.feed.Close() }) {
+		w.stop(errClientClosed)
+		w.feed.Close()
+		return nil, errClientClosed
+	}
+	return w, nil
+}
+
+// openFeed returns a subscription to the change feed, if the client's user may have one.
+func (c *Client) openFeed(ctx context.Context, bus *busTransport, o WatchOptions,
+	h feed.Handler) (*natsfeed.Subscription, error) {
 	// A user who is limited to some keys has subjects of its own, and fetching the map finds out which ones apply.
 	if c.cluster != "" || bus.Conn.Opts.User != "" {
 		if _, err := c.Map(ctx); errors.Is(err, events.ErrWrongCluster) || errors.Is(err, events.ErrRefused) {
@@ -216,15 +240,7 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	if err != nil {
 		return nil, cmp.Or(contextErr(ctx), err)
 	}
-
-	w := &watch{feed: sub}
-	w.ctx, w.stop = context.WithCancelCause(ctx)
-	if !w.spawn(c, func() { w.stop(w.supervise(c, bus)); sub.Close() }) {
-		w.stop(errClientClosed)
-		sub.Close()
-		return nil, errClientClosed
-	}
-	return w, nil
+	return sub, nil
 }
 
 // supervise waits until the watch must end, and returns why.

@@ -146,7 +146,7 @@ func (s *Scanner) Text() ([]byte, error) {
 		switch {
 		case c == '"':
 			s.pos = i + 1
-			return resolve(buf[start:i], start, plain, all < utf8.RuneSelf)
+			return resolve(buf[start:i:i], start, plain, all < utf8.RuneSelf)
 		case c == '\\':
 			plain = false
 			i++
