@@ -183,10 +183,10 @@ func (j *Journal) Ready() error {
 	}
 	j.mu.RLock()
 	defer j.mu.RUnlock()
-	if j.full != nil {
-		return fmt.Errorf("%w: %w", events.ErrReadOnly, j.full)
+	if j.full == nil || errors.Is(j.full, events.ErrReadOnly) {
+		return j.full
 	}
-	return nil
+	return fmt.Errorf("%w: %w", events.ErrReadOnly, j.full)
 }
 
 // WasFull reports whether the journal has run out of space since it was opened. It stays true when a later write
