@@ -53,6 +53,27 @@ func TestTerminal_Logs(t *testing.T) {
 	}
 }
 
+// A watcher such as esbuild's exits when its stdin ends. The line's stdin must not be the terminal either, which the
+// line could not read in the background.
+func TestTerminal_UpKeepsStdinOpen(t *testing.T) {
+	if testing.Short() {
+		t.Skip("needs another program")
+	}
+	w := newWorkspace(t)
+	procfile := "css: test -p /dev/stdin && echo is a $(echo pipe); cat; echo has $(echo ended)\nlinux: dht node linux\n"
+	if err := os.WriteFile(filepath.Join(w.dir, "Procfile"), []byte(procfile), 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	up := w.startInTerminal("NO_COLOR=1", "up", "-f", "Procfile")
+	up.expect("is a pipe", "Ready.")
+	up.typeKeys("\x03")
+	up.wantExit(0)
+	if strings.Contains(up.all, "has ended") {
+		t.Errorf("the line's stdin has ended:\n%s", up.all)
+	}
+}
+
 // terminalOutput returns what a command prints in a terminal.
 func (w *workspace) terminalOutput(env string, args ...string) string {
 	w.t.Helper()

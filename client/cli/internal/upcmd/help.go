@@ -14,7 +14,7 @@ commands find the running example automatically.
 If the current directory has a Procfile and no cluster file is named, the
 processes of the Procfile run instead. Like foreman, the command reads .env
 beside the Procfile, and gives each process a PORT (5000, 5100 and so on),
-which nodes ignore.
+which nodes ignore. At a terminal, each process's stdin stays open and empty.
 
 With NAME arguments, only those processes start. If one process exits, the
 others keep running.`

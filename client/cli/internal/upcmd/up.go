@@ -178,8 +178,8 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 		return err
 	}
 
-	// running is done as soon as any process exits, which ends the wait for the nodes to be ready. The processes
-	// themselves run under ctx, so the others continue.
+	// running is done as soon as a node exits or any process fails, which ends the wait for the nodes to be ready. The
+	// processes themselves run under ctx, so the others continue.
 	began := time.Now()
 	running, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -188,8 +188,10 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 	var wait, announcing sync.WaitGroup
 	for i, p := range list {
 		wait.Go(func() {
-			defer cancel()
 			failures[i] = runProcess(ctx, a, p, env, logs.writer(i, p.name))
+			if failures[i] != nil || p.node() != "" {
+				cancel()
+			}
 		})
 	}
 	announcing.Go(func() { announceReady(ctx, running, a, list, began) })
@@ -249,6 +251,14 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 	cmd.Stdout = out
 	cmd.Stderr = out
 	cmd.WaitDelay = killAfter
+
+	// Watchers such as esbuild's exit when their stdin ends, so keep it open for a person. A script's lines must not
+	// wait for input. Run closes the pipe.
+	if a.StdinIsTerminal() {
+		if _, err := cmd.StdinPipe(); err != nil {
+			return fmt.Errorf("%s: %w", p.name, err)
+		}
+	}
 
 	err := cmd.Run()
 	// End any children that the process has left behind.
