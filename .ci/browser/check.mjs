@@ -350,6 +350,26 @@ async function deletes(screen) {
   await screen.shows('#outcome', 'Nothing is stored under this key')
 }
 
+// deleteKeepsCondition checks that a delete that fails is repeated without its condition only at the user's request.
+async function deleteKeepsCondition(screen, cluster) {
+  for (const code of ['late', 'stale-map', 'refused']) {
+    await otherClient(cluster, 'guarded', 'seen')
+    await screen.submit('get', 'guarded')
+    await screen.edits('seen')
+
+    await screen.page.route('**/v1/keys/guarded', async route => {
+      await otherClient(cluster, 'guarded', 'unseen')
+      await route.fulfill({ status: 409, json: { code, error: `the node says ${code}` } })
+    }, { times: 1 })
+    await screen.page.click('#delete')
+    await screen.shows('#outcome', `node says ${code}`)
+    assert.equal(await read(cluster, 'guarded'), 'unseen')
+    assert.equal(await screen.page.locator('text=Delete unconditionally').count(), code === 'refused' ? 1 : 0)
+  }
+  await screen.page.click('text=Delete unconditionally')
+  await screen.shows('#outcome', 'guarded is deleted from')
+}
+
 // phone checks that long keys and values do not widen the page, and that scrolling panels do not lengthen it.
 async function phone(screen, cluster) {
   await Promise.all(Array.from({ length: 100 }, (_, i) => fetch(`${cluster.pages.linux}v1/keys/${i}`, { method: 'PUT', body: 'x' })))
@@ -402,7 +422,7 @@ const browser = await launch()
 try {
   // Reduced motion, because the checks measure positions and smooth scrolling takes time.
   const desktop = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, links, unsaved, changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search, manyTabs, unanswered]) {
+  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, deleteKeepsCondition, links, unsaved, changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search, manyTabs, unanswered]) {
     console.time(step.name)
     await step(desktop, cluster)
     console.timeEnd(step.name)
