@@ -169,6 +169,49 @@ func TestServer_ReportsTooLarge(t *testing.T) {
 	}
 }
 
+// A value that only the sender's own limit leaves out counts as found. One that the bus cannot carry is an error.
+func TestServer_CountsOmittedValues(t *testing.T) {
+	t.Parallel()
+	conn := smallBus(t, 8<<10, nil)
+	value := make([]byte, 5<<10)
+	request(t, conn, events.OpPut, events.Request{Key: []byte("fits"), Value: value})
+	for range 2 {
+		request(t, conn, events.OpUpdate, events.Request{Key: []byte("long"), Value: value, Update: events.UpdateAppend})
+	}
+
+	fits := events.Request{Key: []byte("fits")}
+	want := map[events.Status]int64{}
+	for _, tt := range []struct {
+		gets          []events.Request
+		found, failed int64
+	}{
+		{[]events.Request{{Key: fits.Key, Limit: 1000}}, 1, 0},
+		{[]events.Request{{Key: []byte("long"), Limit: 1000}}, 0, 1},
+		{[]events.Request{{Key: []byte("long")}}, 0, 1},
+		{[]events.Request{fits, fits}, 1, 1},
+	} {
+		if a := request(t, conn, events.OpGet, tt.gets...)[0]; a.Code != events.ErrTooLarge || a.Bytes == 0 {
+			t.Errorf("%+v: the reply is %+v", tt, a)
+		}
+		want[events.StatusFound] += tt.found
+		want[events.StatusError] += tt.failed
+
+		// The node counts an answer after it has sent it.
+		needs.Eventually(t, func() error {
+			m, err := conn.Request("dht.info", nil, needs.Patience)
+			if err != nil {
+				return err
+			}
+			info, err := events.DecodeInfo(m.Data)
+			got := info.Requests[events.OpGet]
+			if got[events.StatusFound] != want[events.StatusFound] || got[events.StatusError] != want[events.StatusError] {
+				return fmt.Errorf("%+v: the node counts %v, want %v", tt, got, want)
+			}
+			return err
+		})
+	}
+}
+
 // A node never replies on a subject on which the reply would be taken for a request.
 func TestServer_RepliesCannotBecomeRequests(t *testing.T) {
 	t.Parallel()

@@ -223,6 +223,68 @@ func TestAny_IsAMicroEndpoint(t *testing.T) {
 	}
 }
 
+// A batch that cannot fit the reply is refused as a whole, also the values that were read first.
+func TestAny_BatchOfLongValues(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		p := plainClientOf(t, cluster.Nodes[0])
+		value := strings.Repeat("v", int(p.conn.MaxPayload())*2/5)
+		p.want("dht.any.put", `{"key":"2"}`+"\n"+value, "stored")
+
+		const get = `{"key":"2","size":0}` + "\n"
+		p.want("dht.any.get", strings.Repeat(get, 5)+`{"key":"none"}`, "413"+strings.Repeat(", too-large", 5)+", absent")
+		if got := p.request("dht.any.get", get+get); got != "found "+value+", found "+value {
+			t.Errorf("a batch that fits: got %.80s", got)
+		}
+	})
+}
+
+// An owner leaves a long value out of its first answer, and the sender then fetches it. That is no failure.
+func TestMonitor_LongValueIsFound(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		c := clientOf(t, cluster)
+		broadcaster := c.Share(client.Options{Route: client.RouteBroadcast, Timeout: needs.Patience})
+		defer broadcaster.Close()
+		overTCP, err := client.ConnectTCP(t.Context(), cluster.Nodes[0].Redis, client.Options{Timeout: needs.Patience})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer overTCP.Close()
+		lines := watchLines(t, plainClientOf(t, cluster.Nodes[2]), "dht.get")
+
+		for _, size := range []int{10_000, 100_000, 900_000} {
+			key := fmt.Append(nil, "2/", size)
+			if _, err := c.Put(t.Context(), key, make([]byte, size), client.Level(events.LevelAll)); err != nil {
+				t.Fatal(err)
+			}
+			for _, c := range []*client.Client{broadcaster, overTCP, c} {
+				for _, r := range c.GetMany(t.Context(), [][]byte{key, key, key}) {
+					if len(r.Value) != size {
+						t.Fatalf("got %d of %d bytes: %v", len(r.Value), size, r.Err)
+					}
+				}
+			}
+
+			isFound := func(a monitor.Answer) bool { return a.Status == events.StatusFound }
+			for l := (monitor.Line{}); string(l.Key) != string(key) || !slices.ContainsFunc(l.Answers, isFound); {
+				l = nextRequestLine(t, lines)
+				if slices.ContainsFunc(l.Answers, isFound) && fmt.Sprint("2/", l.Bytes) != string(l.Key) {
+					t.Errorf("the monitor shows %d bytes for %s", l.Bytes, l.Key)
+				}
+			}
+		}
+
+		nodes, err := c.Status(t.Context())
+		for _, n := range nodes {
+			if failed := n.Info.Requests[events.OpGet][events.StatusError]; failed > 0 || !n.Up {
+				t.Errorf("%s counts %d failed gets; up: %t", n.Name, failed, n.Up)
+			}
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // watchLines runs a monitor, and returns once every node publishes its answers.
 func watchLines(t *testing.T, p plainClient, pattern string) <-chan monitor.Line {
 	t.Helper()

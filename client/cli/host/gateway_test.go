@@ -205,6 +205,33 @@ func (f *follower) want(messages ...string) {
 	}
 }
 
+// A heartbeat to a very long inbox would exceed the server's limit for a line, and close the connection of all streams.
+func TestGateway_LongInbox(t *testing.T) {
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 1)
+	p := plainClientOf(t, cluster.Nodes[0])
+	inboxOf := func(size int) *nats.Subscription {
+		inbox, err := p.conn.SubscribeSync("_INBOX." + strings.Repeat("x", size-len("_INBOX.")))
+		if err == nil {
+			err = p.conn.PublishRequest("dht.any.follow", inbox.Subject, []byte("{}"))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return inbox
+	}
+
+	tooLong := inboxOf(4070)
+	longest := &follower{t: t, inbox: inboxOf(3 << 10)}
+	longest.want("current")
+	if got := longest.read(); got != "heartbeat" {
+		t.Errorf("an idle stream sends %q", got)
+	}
+	if n, _, _ := tooLong.Pending(); n > 0 {
+		t.Errorf("the inbox that is too long has got %d messages", n)
+	}
+}
+
 func TestGateway_FollowsEachChangeOnce(t *testing.T) {
 	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
 		c := clientOf(t, cluster)
