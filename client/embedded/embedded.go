@@ -142,8 +142,9 @@ func (o Options) config() (*configs.Config, error) {
 // needs no login. For other options, use [client.Client.Share].
 func (n *Node) Client() *client.Client { return n.client }
 
-// Failed returns a channel that delivers an error if the node cannot continue, for example because its disk has failed
-// or another process has its name. The caller should then close the node, and may start it again.
+// Failed returns a channel that delivers an error if the node cannot continue, for example because its disk has failed,
+// another process has its name, or a NATS server has closed its connection for good. The caller should then close the
+// node, and may start it again.
 func (n *Node) Failed() <-chan error { return n.host.Failed() }
 
 // Close closes the client, completes the requests in flight, and stops the node. It is idempotent.
