@@ -214,7 +214,9 @@ func (v conventions) checkAppend() {
 			v.t.Fatal(err)
 		}
 	}
-	got, err := v.method.call(v.t.Context(), c, prefix)
+	ctx, cancel := context.WithTimeout(v.t.Context(), time.Hour) // a distant deadline causes no error
+	defer cancel()
+	got, err := v.method.call(ctx, c, prefix)
 	if err != nil && !errors.Is(err, events.ErrConditionFailed) {
 		v.t.Fatal(err)
 	}
@@ -266,7 +268,17 @@ func (v conventions) checkClose() {
 	v.checkOutcome("Close", v.unanswered(v.t.Context(), c, "Close", func() { c.Close() }), true)
 
 	wasSent := func() { v.t.Error("a closed client has sent a request") }
-	v.checkOutcome("after Close", v.unanswered(v.t.Context(), c, "after Close", wasSent), false)
+	err := v.unanswered(v.t.Context(), c, "after Close", wasSent)
+	v.checkOutcome("after Close", err, false)
+	if !errors.Is(err, events.ErrUnreachable) || !strings.Contains(err.Error(), "closed") {
+		v.t.Errorf("after Close: got %v", err)
+	}
+
+	owner := v.connect()
+	shared := owner.Share(client.Options{Timeout: time.Hour})
+	defer shared.Close()
+	v.checkOutcome("the owner's Close", v.unanswered(v.t.Context(), shared, "its Close", func() { owner.Close() }), true)
+	v.checkOutcome("after the owner's Close", v.unanswered(v.t.Context(), shared, "after its Close", wasSent), false)
 }
 
 func (v conventions) checkCancel() {
