@@ -265,10 +265,14 @@ func (v conventions) checkOutcome(what string, err error, wasSent bool) {
 
 func (v conventions) checkClose() {
 	c := v.connect()
-	v.checkOutcome("Close", v.unanswered(v.t.Context(), c, "Close", func() { c.Close() }), true)
+	err := v.unanswered(v.t.Context(), c, "Close", func() { c.Close() })
+	v.checkOutcome("Close", err, true)
+	if code := events.CodeOf(err); !v.method.writes && code != events.ErrUnreachable && code != events.ErrOwnerOffline {
+		v.t.Errorf("Close: got %v, with the code %s", err, code)
+	}
 
 	wasSent := func() { v.t.Error("a closed client has sent a request") }
-	err := v.unanswered(v.t.Context(), c, "after Close", wasSent)
+	err = v.unanswered(v.t.Context(), c, "after Close", wasSent)
 	v.checkOutcome("after Close", err, false)
 	if !errors.Is(err, events.ErrUnreachable) || !strings.Contains(err.Error(), "closed") {
 		v.t.Errorf("after Close: got %v", err)
