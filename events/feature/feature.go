@@ -52,6 +52,8 @@ const (
 	UnitRefusals
 	// Recalls is [events.Request.Until], also in a delegated transaction. A release without it ignores that there.
 	Recalls
+	// LockExpiries is the event for an expired value that an intent replaces. A release without it loses that event.
+	LockExpiries
 
 	count
 )
@@ -74,7 +76,7 @@ const Assumed Set = 1<<Intents | 1<<Authors | 1<<Reconciliation
 
 // AmongOwners has the features whose messages pass only between the owners of a key, so that a node that stores nothing
 // need not have them. The features of transactions are not among them, because any node may resolve an intent.
-const AmongOwners Set = 1<<Guests | 1<<Recalls
+const AmongOwners Set = 1<<Guests | 1<<Recalls | 1<<LockExpiries
 
 // Has reports whether f is in the set.
 func (s Set) Has(f Feature) bool { return s&(1<<f) != 0 }
@@ -97,7 +99,8 @@ func OfRevision(revision int) Set {
 	return when(revision >= 1, Collections) |
 		when(revision >= 2, GroupCommit, Summaries, OldReads) |
 		when(revision >= 3, Spaces) |
-		when(revision >= 4, Guests, StagedCommits, UnitRefusals)
+		when(revision >= 4, Guests, StagedCommits, UnitRefusals) |
+		when(revision >= 5, LockExpiries)
 }
 
 // when returns the set of the given features if they are announced, and otherwise the empty set.

@@ -24,6 +24,7 @@ func TestOf(t *testing.T) {
 		`{"redis_revision":2}`:           revision2,
 		`{"redis_revision":3}`:           append(revision2, Spaces),
 		`{"redis_revision":4}`:           append(revision2, Spaces, Guests, StagedCommits, UnitRefusals),
+		`{"redis_revision":5}`:           append(revision2, Spaces, Guests, StagedCommits, UnitRefusals, LockExpiries),
 	}
 
 	var announced Set

@@ -99,7 +99,7 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 		result.record = events.Record{Version: result.record.Version, Deleted: true}
 	}
 	result.replacesIntent = changes && base.IsIntent()
-	if base.HasEnded(e.now) {
+	if !base.Live(e.now) {
 		result.expired = base.Writing()
 	}
 	if changes {

@@ -170,12 +170,20 @@ func printHeader(programs []string) {
 	fmt.Printf("\n|---|--:|%s\n", strings.Repeat("--:|--:|", len(programs)))
 }
 
-// printTable measures the selected rows. The first of servers is Valkey.
-func printTable(selected *regexp.Regexp, servers []net.Conn) error {
-	for _, conn := range servers {
+// printTable measures the selected rows. The first of dialers is Valkey's.
+func printTable(selected *regexp.Regexp, dialers []dialer) error {
+	var servers []net.Conn
+	for _, dial := range dialers {
+		conn, err := dial()
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+
 		if _, err := timed(conn, repeat(100, "SET string:# value")); err != nil {
 			return err
 		}
+		servers = append(servers, conn)
 	}
 
 	var previous []float64
@@ -202,8 +210,13 @@ func printTable(selected *regexp.Regexp, servers []net.Conn) error {
 		previous = ms
 	}
 
-	if selected.MatchString(siteRow) {
-		printSite(servers)
+	for _, s := range sites {
+		if !selected.MatchString(s.name) {
+			continue
+		}
+		if err := s.print(dialers); err != nil {
+			return fmt.Errorf("%s: %w", s.name, err)
+		}
 	}
 	return nil
 }
