@@ -94,7 +94,7 @@ var rows = []row{
 	{
 		name:     "limiter, expired",
 		rested:   once("SET window:ROUND 5 PX 30"),
-		commands: pipeline{{"EVAL", limiterScript, "1", "window:ROUND"}},
+		commands: pipeline{{"EVAL", limiterScript, "1", "window:ROUND", "60"}},
 	},
 	{name: "limiter, pipelined", commands: repeat(1, "INCR calls:FEW", "EXPIRE calls:FEW 60")},
 	{
