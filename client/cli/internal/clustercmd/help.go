@@ -23,10 +23,9 @@ const applyHelp = `Apply the nodes, rules and copies of a cluster file to a runn
 With --rule, only the rules of the named nodes change, and the nodes keep their
 order. Your cluster file gets the new rules too, if it was up to date.
 
-The command shows which keys will move, and warns if some become unavailable,
-as when they move to a node that is down. It asks for confirmation, and displays
-the progress. More than half of the nodes must be up to begin a change. It
-completes once all affected nodes are up.
+The command shows which keys will move, warns if some become unavailable or will
+not fit on a disk, and asks for confirmation. More than half of the nodes must
+be up to begin a change. It completes once all affected nodes are up.
 
 Start a new node with the new file before you apply it; the node waits until it
 is added. Keep a removed node running until the command says that it may be
@@ -41,8 +40,6 @@ The file's heal_after, history and history_size are sent to all nodes. A file
 without heal_after turns healing off. One without history or history_size keeps
 the current value: only history = "off" deletes the history. Other settings,
 such as memory, need a restart, and the command names those that differ.
-
-If the keys will not fit on a node's disk, the command warns and asks again.
 
 A change waits for the previous one to finish, unless you pass --now. Of two
 simultaneous changes, one is refused. Ctrl-C stops the display, not the change;
