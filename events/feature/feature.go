@@ -91,7 +91,8 @@ func Of(info *events.Info) Set {
 		when(info.Confines, Confinement) |
 		when(info.History.Supported, History) |
 		when(info.Authors, Authors) |
-		when(info.Recalls, Recalls)
+		when(info.Recalls, Recalls) |
+		when(info.Expiries, LockExpiries)
 }
 
 // OfRevision returns the features that an [events.RedisRevision] announces.
@@ -99,8 +100,7 @@ func OfRevision(revision int) Set {
 	return when(revision >= 1, Collections) |
 		when(revision >= 2, GroupCommit, Summaries, OldReads) |
 		when(revision >= 3, Spaces) |
-		when(revision >= 4, Guests, StagedCommits, UnitRefusals) |
-		when(revision >= 5, LockExpiries)
+		when(revision >= 4, Guests, StagedCommits, UnitRefusals)
 }
 
 // when returns the set of the given features if they are announced, and otherwise the empty set.

@@ -18,13 +18,13 @@ func TestOf(t *testing.T) {
 		`{"outcomes":true}`:              {Outcomes},
 		`{"confines":true}`:              {Confinement},
 		`{"recalls":true}`:               {Recalls},
+		`{"lock_expiries":true}`:         {LockExpiries},
 		`{"history":{"supported":true}}`: {History},
 		`{"authors":true}`:               {Authors},
 		`{"redis_revision":1}`:           {Collections},
 		`{"redis_revision":2}`:           revision2,
 		`{"redis_revision":3}`:           append(revision2, Spaces),
 		`{"redis_revision":4}`:           append(revision2, Spaces, Guests, StagedCommits, UnitRefusals),
-		`{"redis_revision":5}`:           append(revision2, Spaces, Guests, StagedCommits, UnitRefusals, LockExpiries),
 	}
 
 	var announced Set
