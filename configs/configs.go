@@ -1,8 +1,8 @@
 // Package configs loads and validates cluster files, and embeds the example.
 //
-// A cluster file is one TOML file, the same on every machine. It lists the nodes, the rule by which each stores keys,
-// and their addresses; docs/reference/configuration.md describes every key. The package also reads the users file and
-// the login file. It starts nothing, and reads no flags.
+// A cluster file is one TOML file. It lists the nodes, the rule by which each stores keys, and their addresses;
+// docs/reference/configuration.md describes every key. The package also reads the users file and the login file. It
+// starts nothing, and reads no flags.
 //
 // People edit these files, so an error names the file and, if it is known, the line. Read configs.go first, and then
 // keys.go, whose table has one row for each top-level key.

@@ -112,6 +112,20 @@ func TestShell_OverTCP(t *testing.T) {
 	}
 }
 
+func TestShell_LongLine(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newClusterProcess(t)
+	cmd := c.command("shell")
+	cmd.Stdin = strings.NewReader("put greeting hello\nput long " + strings.Repeat("x", 4<<20) + "\nget greeting\n")
+	out, err := cmd.CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "line 2 has 4 MiB or more") || strings.Contains(string(out), "hello") {
+		t.Errorf("got %v and %s, want the refusal of line 2", err, out)
+	}
+}
+
 // workspace is a directory with dht and a cluster file on free ports, and an environment that keeps all state there.
 type workspace struct {
 	t     *testing.T

@@ -29,8 +29,8 @@ func (h Host) binding() (listen, advertise string) {
 
 // head and node are the templates of a cluster file. They are text, and not encoded TOML, because they have comments
 // for the user.
-const head = `# The cluster %[1]s. Every machine has the same file. After a change, check it with
-# "dht rules FILE", then send it to the running nodes with "dht apply FILE".
+const head = `# The cluster %[1]s. After a change, check this file with "dht rules FILE",
+# then send it to the running nodes with "dht apply FILE".
 
 name   = "%[1]s"
 epoch  = 1

@@ -64,6 +64,8 @@ func TestScanner_NamesTheColumn(t *testing.T) {
 		`{"a":"\ud800"}`:        `the string at column 6 has a bad \u escape`,
 		"{\"a\":\"\xff\"}":      "the string at column 6 is not UTF-8",
 		"{\"a\":\"line\nline\"": `column 11 is '\n', not part of a string`,
+
+		`{"a":` + strings.Repeat("[", 17): "the value at column 22 is nested more than 16 levels deep",
 	} {
 		s := jsontext.NewScanner([]byte(text))
 		err := s.Object(func([]byte) error { return s.Skip() })

@@ -250,9 +250,11 @@ func (s *Scanner) skip(depth int) error {
 	case c == '"':
 		_, err := s.Text()
 		return err
-	case c == '{' && depth < MaxDepth:
+	case (c == '{' || c == '[') && depth == MaxDepth:
+		return fmt.Errorf("the value at column %d is nested more than %d levels deep", s.pos+1, MaxDepth)
+	case c == '{':
 		return s.Object(func([]byte) error { return s.skip(depth + 1) })
-	case c == '[' && depth < MaxDepth:
+	case c == '[':
 		return s.Array(func() error { return s.skip(depth + 1) })
 	case c == '-', '0' <= c && c <= '9':
 		return s.skipNumber()

@@ -60,6 +60,10 @@ func findBadEscape(raw []byte) (at int, cause string) {
 
 // describeSyntaxError explains the character at raw[at], and what was expected there. why is encoding/json's message.
 func describeSyntaxError(raw []byte, at int, why string) string {
+	if strings.Contains(why, "exceeded max depth") {
+		return "it is nested more than 10,000 levels deep"
+	}
+
 	// Common mistakes come first, beginning with look-alikes of ASCII characters, such as curly quotes.
 	letter, _ := utf8.DecodeRune(raw[at:])
 	before := bytes.TrimRight(raw[:at], " \t\r\n")
