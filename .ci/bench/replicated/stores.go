@@ -26,6 +26,7 @@ var labels = map[string]string{
 	"dht-init":       "dht: TLS, users, history",
 	"dht":            "dht: none of those",
 	"dht-redis":      "dht: Redis protocol",
+	"dht-broadcast":  "dht: broadcast by a plain NATS client",
 	"jetstream-sync": "JetStream KV, syncing",
 	"jetstream":      "JetStream KV, default",
 	"etcd":           "etcd",
@@ -78,6 +79,8 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 		s.Store = c
 	case "dht-redis":
 		err = s.openRedis(ctx, strings.Split(addr, ","))
+	case "dht-broadcast":
+		s.Store, err = newBroadcaster(addr, s.copies)
 	case "jetstream", "jetstream-sync":
 		s.Store, err = openBucket(ctx, addr, s.copies)
 	case "etcd":
@@ -88,7 +91,8 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 	case "valkey":
 		s.Store, err = bench.NewRedis(ctx, addr, timeout)
 	default:
-		err = errors.New("unknown store: use dht, dht-init, dht-redis, jetstream, jetstream-sync, etcd or valkey")
+		err = errors.New("unknown store: use dht, dht-init, dht-redis, dht-broadcast, " +
+			"jetstream, jetstream-sync, etcd or valkey")
 	}
 
 	if err == nil && *txn && s.commit == nil {
