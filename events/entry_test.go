@@ -107,7 +107,7 @@ func TestDecodeRequests_RejectsMalformed(t *testing.T) {
 		`{"version":"b3b7a5f0-6f1e-4b0e-9a39-0c0b3f1f0a11"}`: "not a UUIDv7",
 		`{"map":"1-xyz"}`: "epoch-hash",
 		`{"key":7}`:       "a string",
-		deep:              "a JSON value",
+		deep:              "nested more than 16 levels deep",
 	} {
 		reqs, err := events.DecodeRequests([]byte(message))
 		if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), want) || reqs != nil || len(err.Error()) > 300 {
