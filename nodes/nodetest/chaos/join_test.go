@@ -204,16 +204,19 @@ func TestManual_Tokens(t *testing.T) {
 func TestManual_Paper(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
-	lines := manualCommands(t, "machines.md", "A Linux box, a Mac and a phone", 11)
+	lines := manualCommands(t, "machines.md", "A Linux box, a Mac and a phone", 12)
 	_, machines := addMachines(t, "linux", "mac", "android")
 	machines["android"].Set(hosts.Link{DialsOnly: true})
 
-	var invite, last *process
+	var invite, monitor, last *process
 	for _, line := range lines {
 		m := machines[line[1]]
 		switch command := strings.Replace(line[2], "192.168.1.5", m.Addr().String(), 1); {
 		case command == "dht node":
 			m.start(t, command).await(readyPattern)
+		case strings.HasPrefix(command, "dht monitor"):
+			monitor = m.start(t, command)
+			monitor.await("watching dht.put")
 		case strings.HasPrefix(command, "dht invite"):
 			invite = m.start(t, command)
 		case command == "dht join TOKEN":
@@ -226,6 +229,7 @@ func TestManual_Paper(t *testing.T) {
 		}
 	}
 
+	monitor.await(`put +greeting .*android stored`)
 	last.await(`(?m)^android\tgreeting\t`)
 	shares := machines["linux"].start(t, "dht rules home/cluster.toml").wait(true)
 	shares.await(`linux +md5 % 2 == 0 .*1/2.*\n.*mac +sha1 % 3 == 0 .*1/6.*\n.*android +otherwise .*1/3`)

@@ -58,5 +58,5 @@ func TestJoin_SmallDisk(t *testing.T) {
 	const onSmallDisk = `unshare -m sh -c 'mkdir dht && mount -t tmpfs -o size=1m small dht && exec "$@"' - `
 	pi.start(t, onSmallDisk+"dht join "+invite.token()).wait(false).await("the keys will not fit on pi")
 	pi.start(t, "dht join "+invite.token())
-	invite.await(`(?s)pi has joined\. .*changes to 2 copies.*now at epoch 3`) // the refused join has changed nothing
+	invite.await(`(?s)pi has joined\.\n.*changes to 2 copies.*now at epoch 3`) // the refused join has changed nothing
 }
