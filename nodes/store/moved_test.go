@@ -251,7 +251,7 @@ func TestMoved_Restart(t *testing.T) {
 			t.Fatalf("%s: %v, want %v", name, err, events.ErrStopped)
 		}
 		killed := t.TempDir() // as a kill now would leave it
-		must(os.CopyFS(filepath.Join(killed, "data"), os.DirFS(dir)))
+		storetest.CopyRunning(t, filepath.Join(killed, "data"), dir)
 		if err := j.Close(); err == nil {
 			t.Fatalf("%s: Close succeeded, want an error", name)
 		}

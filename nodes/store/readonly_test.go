@@ -64,10 +64,10 @@ func TestOpen_ReadOnly(t *testing.T) {
 		h.Put(fmt.Sprint("k", i%20), string(make([]byte, i)))
 	}
 	last := h.Put("k", "v")
-	copyRunning(t, killed, dir)
+	storetest.CopyRunning(t, killed, dir)
 	must(os.Remove(killed + "/lock")) // as in a copy
 	must(j.Close())
-	before := contents(t, killed)
+	before := storetest.Contents(t, killed)
 	for range 2 {
 		j, err := store.Open(killed, store.Options{Owner: owner, ReadOnly: true})
 		if err != nil {
@@ -88,7 +88,7 @@ func TestOpen_ReadOnly(t *testing.T) {
 		if err := j.Close(); err != nil {
 			t.Error(err)
 		}
-		if after := contents(t, killed); after != before {
+		if after := storetest.Contents(t, killed); after != before {
 			t.Errorf("the directory changed to %s, from %s", after, before)
 		}
 	}

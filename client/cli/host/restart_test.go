@@ -1,7 +1,6 @@
 package host_test
 
 import (
-	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -12,6 +11,7 @@ import (
 	"dht/client/cli/host/hosttest"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/store/storetest"
 )
 
 // increment adds one to a counter, with a request that is marked as resent.
@@ -63,9 +63,7 @@ func TestRestart_RemembersWrites(t *testing.T) {
 		t.Errorf("a write that never arrived: %+v, want 2", a)
 	}
 	crashed := filepath.Join(t.TempDir(), "linux")
-	if err := os.CopyFS(crashed, os.DirFS(n.Journal())); err != nil {
-		t.Fatal(err)
-	}
+	storetest.CopyRunning(t, crashed, n.Journal())
 	hosttest.Close(t, n)
 
 	config.Nodes[0].Data = crashed
