@@ -107,15 +107,17 @@ async function browseAll(screen) {
   await screen.page.fill('#browse-prefix', '')
   await screen.page.selectOption('#browse-node', '')
   await screen.page.click('#browse button')
-  // The cards count a moment later. The rows are counted in the same call, because a reload may still replace them.
-  const { total, rows } = await (await screen.page.waitForFunction(() => {
+  // The cards and the list update independently. The rows are counted in the same call, because a reload may still
+  // replace them.
+  const stored = 7 // by the steps above
+  const rows = await (await screen.page.waitForFunction(expected => {
     const counts = [...document.querySelectorAll('.keys-count')].map(card => Number(card.textContent))
     const total = counts.reduce((sum, n) => sum + n, 0)
     const sum = document.querySelector('#keys-sum').textContent
     const rows = document.querySelectorAll('#browse-list .leaf').length
-    return total > 0 && rows >= total && sum === `${total} keys in all` && { total, rows }
-  })).jsonValue()
-  assert.equal(rows, total)
+    return total === expected && sum === `${expected} keys in all` && rows >= expected && rows
+  }, stored)).jsonValue()
+  assert.equal(rows, stored)
   await screen.shows('#browse-list li', /greeting.*on android/)
   await screen.shows('#browse-list li', /short.*expires/)
 }
