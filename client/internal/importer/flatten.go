@@ -49,8 +49,12 @@ func (fl *flattener) add(path string, f field) error {
 		return fmt.Errorf("the keys of one object take more than %d MiB: split the file", maxFlattened>>20)
 	}
 
-	// Descend into an object or array. Once the path is too long for a key, checkItem below ends the recursion.
-	if !f.isScalar() && len(path) <= events.MaxKey {
+	if !f.isScalar() {
+		if len(path) > events.MaxKey {
+			return fmt.Errorf("values are nested so deeply, or under such long names, "+
+				"that their keys would exceed %d bytes", events.MaxKey)
+		}
+
 		children, err := f.children()
 		if len(children) == 0 {
 			fl.skipped = append(fl.skipped, path)

@@ -76,6 +76,7 @@ func TestReadItems_Refuses(t *testing.T) {
 		`{"a":"1"} {"b"`:                                                          "line 1: the file ends within the object that begins here",
 		"{\"a\":\"1\"}\n{\"b\" \"2\"}":                                            "line 2: invalid JSON: expected a colon, not a quote, at byte 6 of the object",
 		`{"a":` + strings.Repeat("[", 10_000) + strings.Repeat("]", 10_000) + `}`: "nested more than 10,000 levels",
+		`{"a":` + strings.Repeat("[", 600) + strings.Repeat("]", 600) + `}`:       "values are nested so deeply",
 
 		`{"a":"1"]`:                         "invalid JSON",
 		`{"a":"1"},`:                        "comma between objects outside an array",

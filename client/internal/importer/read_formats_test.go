@@ -61,10 +61,10 @@ func TestRead_Flatten(t *testing.T) {
 		"a: 1\nb: 2\n\tc: 3\n":    "!bad request: line .*: invalid YAML: .* not tabs",
 		"a:\n  b:\u00a01\n":       "!bad request: line 2: found a no-break space",
 		"a:\u00a01\nb: 2\n":       "!bad request: line .*: invalid YAML: .* a no-break space",
-		"a: &a [*a]\n":            "!bad request: line 1: the document is nested too deeply",
+		"a: &a [*a]\n":            "!bad request: line 1: the document is nested more than 100 levels deep",
 		"- one\n- two\n":          "!bad request: line 1: expected a YAML mapping",
 		"a: 1\ncity: Z\xfcrich\n": "!bad request: line 2: it is not UTF-8",
-		strings.Repeat(`{"a":`, 600) + "1" + strings.Repeat("}", 600): "!bad request: line 1: a key is 1 to 1024 bytes",
+		strings.Repeat(`{"a":`, 600) + "1" + strings.Repeat("}", 600): "!bad request: line 1: values are nested so deeply",
 	})
 	checkReads(t, client.ReadOptions{Flatten: true, Key: "id"}, map[string]string{
 		`{"id":7,"a":{"b":"c"}}`: "7/id=7 7/a/b=c",

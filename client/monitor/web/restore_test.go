@@ -113,8 +113,8 @@ func TestRestore_Mistake(t *testing.T) {
 	}
 
 	g := p.request("POST", "/v1/restore/preview", []byte(`"`+strings.Repeat("a", 8<<20)))
-	if !strings.Contains(string(g.body), "use dht undo") {
-		t.Errorf("a huge request: %d %s, want advice", g.status, g.body)
+	if g.status != http.StatusRequestEntityTooLarge || !strings.Contains(string(g.body), "use dht undo") {
+		t.Errorf("a huge request: %d %s, want 413 and advice", g.status, g.body)
 	}
 }
 
