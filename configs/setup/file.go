@@ -43,7 +43,7 @@ history = "7d"               # how far back dht history and dht restore reach
 const node = `
 [[node]]
 name      = "%s"
-rule      = "otherwise"      # an equal share; or  md5 %% 2 == 0,  prefix "eu/"
+rule      = "otherwise"      # such as  otherwise,  md5 %% 2 == 0,  prefix "eu/"
 `
 
 const address = "%-9s = %q\n"

@@ -208,7 +208,7 @@ func TestManual_Paper(t *testing.T) {
 	_, machines := addMachines(t, "linux", "mac", "android")
 	machines["android"].Set(hosts.Link{DialsOnly: true})
 
-	var invite, monitor, last *process
+	var invite, joined, monitor, last *process
 	for _, line := range lines {
 		m := machines[line[1]]
 		switch command := strings.Replace(line[2], "192.168.1.5", m.Addr().String(), 1); {
@@ -220,7 +220,7 @@ func TestManual_Paper(t *testing.T) {
 		case strings.HasPrefix(command, "dht invite"):
 			invite = m.start(t, command)
 		case command == "dht join TOKEN":
-			m.start(t, "dht join "+invite.token())
+			joined = m.start(t, "dht join "+invite.token())
 			if output := invite.wait(true).output(); strings.Contains(output, "v0.3.0") {
 				t.Errorf("a new cluster gets advice about an old release:\n%s", output)
 			}
@@ -234,6 +234,26 @@ func TestManual_Paper(t *testing.T) {
 	shares := machines["linux"].start(t, "dht rules home/cluster.toml").wait(true)
 	shares.await(`linux +md5 % 2 == 0 .*1/2.*\n.*mac +sha1 % 3 == 0 .*1/6.*\n.*android +otherwise .*1/3`)
 	machines["linux"].start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
+
+	joined.stop()
+	checkPhoneIsRemoved(t, machines["linux"], machines["android"])
+}
+
+// checkPhoneIsRemoved follows the guide's steps for a lost phone, whose node has stopped.
+func checkPhoneIsRemoved(t *testing.T, linux, phone machine) {
+	t.Helper()
+	linux.start(t, "dht put colour blue").wait(true).await("stored on mac")
+
+	linux.start(t, "dht revoke android").wait(true)
+	apply := linux.start(t, "dht apply --rule mac=otherwise --rule android=nothing --yes")
+	apply.await("(?i)waiting for android")
+	apply.stop()
+	linux.start(t, "dht drain android --now --lose-keys --yes").wait(true)
+
+	linux.start(t, "dht status").wait(true).await("All keys are available")
+	linux.start(t, "dht get colour").wait(true).await("blue")
+	linux.start(t, "dht get greeting").wait(false).await("not found")
+	phone.start(t, "dht get colour").wait(false)
 }
 
 // checkSecretsStayed checks that no private key or password is on more than one machine.
