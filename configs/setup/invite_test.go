@@ -60,3 +60,39 @@ func TestRecord(t *testing.T) {
 		})
 	}
 }
+
+// The map lists each node that it has given up, but nobody writes those into a file.
+func TestRecordRules_AfterLostNodes(t *testing.T) {
+	c, err := setup.Create(t.TempDir(), setup.ClusterFile("home", 1,
+		[]setup.Host{{Node: "linux", Address: "192.0.2.1"}, {Node: "mac", Address: "192.0.2.2"}}))
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	cluster := c.Cluster()
+	cluster.Lost = map[string]uint64{}
+	for i, rule := range []string{"otherwise weight 2", "otherwise weight 3", "otherwise weight 4"} {
+		if i == 2 { // a joined machine's file has a [lost] table
+			if err := c.Save(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cluster.Epoch += 2
+		cluster.Lost[string(rune('a'+i))] = cluster.Epoch - 1
+		cluster.Nodes[0].Rule = rule
+		live, err := placement.New(cluster)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		if err := setup.RecordRules(c.File, map[string]string{"linux": rule}, live); err != nil {
+			t.Fatal(err)
+		}
+		if c, err = configs.Load(c.File); err != nil {
+			t.Fatal(err)
+		}
+		if m, err := c.Map(); err != nil || m.ID() != live.ID() {
+			t.Errorf("after %d losses, the file has %+v, %v; want %+v", i+1, c.Cluster(), err, cluster)
+		}
+	}
+}
