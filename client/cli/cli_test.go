@@ -69,6 +69,7 @@ func TestScripts(t *testing.T) {
 			"ca":          writeCA,
 			"issue":       issueCertificate,
 			"request":     natsRequest,
+			"natsrelay":   natsRelay,
 			"needs":       needsPrograms,
 			"joinports":   joinPorts,
 		},
