@@ -158,6 +158,7 @@ type scriptedLog struct {
 
 	beginErr  error
 	appendErr func(batch []store.Entry) error
+	noteErr   error
 	restErr   error
 	records   []events.Record
 	probes    int
@@ -172,7 +173,7 @@ func openScripted(t *testing.T) (*scriptedLog, *store.Journal, *storetest.Harnes
 }
 
 func (l *scriptedLog) Owner(context.Context) (store.Ownership, error) { return store.Ownership{}, nil }
-func (l *scriptedLog) Note(context.Context, store.Ownership) error    { return nil }
+func (l *scriptedLog) Note(context.Context, store.Ownership) error    { return l.noteErr }
 func (l *scriptedLog) Begin(context.Context) error                    { return l.beginErr }
 func (l *scriptedLog) Full() error                                    { return nil }
 func (l *scriptedLog) Rest() error                                    { return l.restErr }
@@ -301,6 +302,37 @@ func TestCommit_IdleSyncFails(t *testing.T) {
 			t.Errorf("got %v, want %v", err, events.ErrStopped)
 		}
 	})
+}
+
+func TestProbe_FailedDisk(t *testing.T) {
+	for _, tt := range []struct {
+		err       error
+		keepReads bool
+		want      error // of a later write
+		exits     bool
+	}{
+		{nil, true, nil, false},
+		{syscall.EIO, true, events.ErrReadOnly, false},
+		{syscall.EIO, false, events.ErrStopped, true},
+		{store.ErrGone, true, events.ErrStopped, false},
+		{events.ErrUnknown, true, events.ErrStopped, true},
+		{events.ErrBusy, true, nil, false},
+	} {
+		l, j, h := openScripted(t)
+		l.noteErr = tt.err
+		j.Probe(tt.keepReads)
+		l.noteErr = nil
+
+		exits := false
+		select {
+		case <-j.Failed():
+			exits = true
+		default:
+		}
+		if err := h.Apply(writing(h, "k", nil)...); !errors.Is(err, tt.want) || exits != tt.exits {
+			t.Errorf("%+v: a write gets %v, and the node exits: %t", tt, err, exits)
+		}
+	}
 }
 
 // A probe for space is a write, so it must not touch a log that the process no longer owns.

@@ -1,8 +1,11 @@
 package host
 
 import (
+	"slices"
+
 	"dht/configs"
 	"dht/events"
+	"dht/nodes/placement"
 	"dht/nodes/store/disk"
 )
 
@@ -35,10 +38,30 @@ func (n *Node) describe(info *events.Info) {
 	}
 }
 
-// handleProbe serves [disk.ProbeVerb].
+// handleProbe serves [disk.ProbeVerb]. If the disk has failed, a node keeps serving reads only if it may have a key's
+// last copy. Any other node exits, so that it can be drained or healed like one that is down.
 func (n *Node) handleProbe([]byte) ([]byte, error) {
-	n.store.Probe()
-	return events.EncodeInfo(n.node.Info())
+	view := n.node.Members().View()
+	maps := append([]*placement.Map{view.Map}, view.EarlierInUse()...)
+	n.store.Probe(mayHaveLastCopy(n.self.Name, n.node.Info().Down, maps))
+
+	info := n.node.Info()
+	select {
+	case <-n.store.Failed():
+		info.Unavailable = true // it is about to exit
+	default:
+	}
+	return events.EncodeInfo(info)
+}
+
+// mayHaveLastCopy reports whether some write may be only on the named node, and on nodes that are down. A write is on
+// a majority of its owners, under any of the maps in use.
+func mayHaveLastCopy(name string, down []string, maps []*placement.Map) bool {
+	return slices.ContainsFunc(maps, func(m *placement.Map) bool {
+		hasNone := func(node string) bool { return m.Index(node) < 0 || m.StoresNothing(node) }
+		others := slices.DeleteFunc(slices.Clone(down), hasNone)
+		return !hasNone(name) && 1+len(others) >= m.Majority()
+	})
 }
 
 // startSettings returns a checksum of each setting that the node reads only when it starts. Comparing the checksums

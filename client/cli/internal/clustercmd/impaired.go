@@ -2,6 +2,7 @@ package clustercmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -21,16 +22,24 @@ import (
 //   - One that cannot write cannot adopt the new map, and stops serving when it learns of that map.
 
 // probeDisks lets the nodes that seem healthy try a write, and updates the status of those that cannot. A node that
-// does not answer, or is too old for the request, keeps its status.
+// is too old for the request keeps its status.
 func probeDisks(ctx context.Context, c *client.Client, nodes []client.NodeStatus) {
+	// A node does not answer if its write hangs, or if it has exited after a failed one. A new status shows both.
+	newStatus := sync.OnceValues(func() ([]client.NodeStatus, error) { return c.Status(ctx) })
+
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		if !serves(n) || n.Info.Health == events.HealthBadDisk {
 			continue
 		}
 		probes.Go(func() {
-			reply, _ := c.Manage(ctx, n.Name, disk.ProbeVerb, nil)
-			if info, err := events.DecodeInfo(reply); err == nil && info.Unwritable {
+			reply, err := c.Manage(ctx, n.Name, disk.ProbeVerb, nil)
+			if errors.Is(err, events.ErrUnreachable) {
+				status, _ := newStatus()
+				if at := slices.IndexFunc(status, func(s client.NodeStatus) bool { return s.Name == n.Name }); at >= 0 {
+					nodes[i] = status[at]
+				}
+			} else if info, err := events.DecodeInfo(reply); err == nil && info.Health == events.HealthBadDisk {
 				nodes[i].Info = info
 			}
 		})
@@ -90,9 +99,9 @@ func impairedWarnings(nodes []client.NodeStatus, before, after *placement.Map, m
 			list = append(list, name+" cannot store a new cluster map, so its keys would become unavailable. "+
 				"Follow dht doctor first.")
 		case !n.Up && gains:
-			list = append(list, name+" is down, so the keys that move to it become unavailable until it is back.")
+			list = append(list, name+" is down, so the keys that then need it become unavailable until it is back.")
 		case !serves(n) && gains:
-			list = append(list, name+" does not serve, so the keys that move to it become unavailable. "+
+			list = append(list, name+" does not serve, so the keys that then need it become unavailable. "+
 				"Follow dht doctor first.")
 		case n.Info.Damaged && (gains || loses):
 			list = append(list, name+" has damaged data, so the keys that move to or from it may become unavailable. "+
