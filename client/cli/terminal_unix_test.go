@@ -263,7 +263,13 @@ func TestTerminal_DrainAsksAboutRule(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.dht("apply", file, "--yes")
+
 	s := c.startInTerminal("NO_COLOR=1", "drain", "linux")
+	s.expect("Each key will have 1 copy instead of 2.", "If android is down, its keys are unavailable.")
+	s.answer("change the cluster? [y/N]", "\r")
+	s.wantExit(4)
+
+	s = c.startInTerminal("NO_COLOR=1", "drain", "linux", "--copies", "2")
 	s.expect("mac will store a copy of all keys although its rule is `nothing`")
 	s.expect("copy all keys to mac? [y/N]")
 	s.typeKeys("\r")

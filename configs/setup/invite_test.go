@@ -1,6 +1,9 @@
 package setup_test
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -95,4 +98,66 @@ func TestRecordRules_AfterLostNodes(t *testing.T) {
 			t.Errorf("after %d losses, the file has %+v, %v; want %+v", i+1, c.Cluster(), err, cluster)
 		}
 	}
+}
+
+func TestRecordRemoval(t *testing.T) {
+	table := func(name, rule string, port int) string {
+		const format = "\n[[node]]\nname = %q\n# a note\nrule = %q\nbus = \"127.0.0.1:%d\"\nroute = \"127.0.0.1:1%[3]d\"\n"
+		return fmt.Sprintf(format, name, rule, port)
+	}
+	const head = "name = \"home\"\nepoch = 1\ncopies = 3\ntls = \"tls\"\n"
+	const note = "\n# the next one\n"
+	a := table("a", "md5 % 2 == 0", 1)
+	b := table("b", "sha1 % 3 == 0", 2)
+	c := table("c", "otherwise", 3)
+	updated := strings.NewReplacer("epoch = 1", "epoch = 2\nlost = {\"c\" = 2}", "copies = 3", "copies = 2",
+		"sha1 % 3 == 0", "otherwise")
+
+	for name, tt := range map[string]struct {
+		applied, edit string // edit is replaced with "otherwise weight 2"
+		invited       bool
+		want          string // "" for a refusal
+	}{
+		"last":               {head + a + b + c, "", true, head + a + b},
+		"before a comment":   {head + a + c + note + b, "", true, head + a + note + b},
+		"a comment ends it":  {head + a + b + c + note, "", true, head + a + b + note},
+		"not invited":        {head + a + b + c, "", false, ""},
+		"an edit of a rule":  {head + a + b + c, "md5 % 2 == 0", true, ""},
+		"an edit of an heir": {head + a + b + c, "sha1 % 3 == 0", true, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			path := filepath.Join(dir, "cluster.toml")
+			text := tt.applied
+			if tt.edit != "" {
+				text = strings.Replace(text, tt.edit, "otherwise weight 2", 1)
+			}
+			err := errors.Join(os.WriteFile(path, []byte(text), 0o600), os.Mkdir(filepath.Join(dir, "tls"), 0o700))
+			if tt.invited {
+				err = errors.Join(err, os.WriteFile(filepath.Join(dir, "tls", "c.invited"), nil, 0o600))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			err = setup.RecordRemoval(path, "c", mapOf(t, tt.applied), mapOf(t, updated.Replace(head+a+b)))
+			got, _ := os.ReadFile(path)
+			if want := cmp.Or(updated.Replace(tt.want), text); string(got) != want || (err != nil) != (tt.want == "") {
+				t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
+			}
+		})
+	}
+}
+
+func mapOf(t *testing.T, text string) *placement.Map {
+	t.Helper()
+	c, err := configs.Parse("cluster.toml", []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := c.Map()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return m
 }

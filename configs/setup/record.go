@@ -33,7 +33,7 @@ func Record(path string, n configs.Node, certificate []byte, live *placement.Map
 		// A node that joins again loses its old table, but keeps its data directory.
 		if i := slices.IndexFunc(c.Nodes, func(old configs.Node) bool { return old.Name == n.Name }); i >= 0 {
 			n.Data = c.Nodes[i].Data
-			text = text[:at[i][0]] + text[at[i][1]:]
+			text = cutTable(text, at[i])
 			c.Nodes = slices.Delete(c.Nodes, i, i+1)
 			at = nodeTablePattern.FindAllStringIndex(text, -1)
 		}
@@ -65,35 +65,95 @@ func nodeTables(c *configs.Config, text string) ([][]int, error) {
 	return at, nil
 }
 
+// cutTable removes from text the table of a node, given its start and end. The comments at its end stay, because they
+// describe what follows.
+func cutTable(text string, table []int) string {
+	end := table[0]
+	at := end
+	for line := range strings.Lines(text[table[0]:table[1]]) {
+		at += len(line)
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			end = at
+		}
+	}
+
+	rest := strings.TrimLeft(text[end:], "\r\n")
+	if rest == "" {
+		return strings.TrimRight(text[:table[0]], "\r\n") + "\n"
+	}
+	return text[:table[0]] + rest
+}
+
 // RecordRules writes rules, by node, to the cluster file at path. live is the cluster's current map, which has them.
 // It refuses a file that would still differ from that map, because a mixture of old and new rules may be invalid, or
 // place keys in a way that no node has used. A node would not start from it.
 func RecordRules(path string, rules map[string]string, live *placement.Map) error {
 	return edit(path, live, func(c *configs.Config, text string) (string, error) {
-		tables, err := nodeTables(c, text)
+		text, err := rewriteNodes(c, text, rules, "")
+		if err != nil {
+			return "", err
+		}
+		return text, checkDescribes(path, text, live)
+	})
+}
+
+// RecordRemoval undoes [Record] for a node that has left, and writes the rules and copies that have changed with that.
+// before is the last map that had the node, and live is the current one.
+//
+// It refuses a node that has not joined by token, because that one may run from this file. It also refuses a file that
+// differs from before, so that it overwrites no edit that has yet to be applied.
+func RecordRemoval(path, node string, before, live *placement.Map) error {
+	return edit(path, live, func(c *configs.Config, text string) (string, error) {
+		if !isInvited(c, node) {
+			return "", fmt.Errorf("%s has not joined by token", node)
+		}
+		if err := checkDescribes(path, text, before); err != nil {
+			return "", err
+		}
+
+		rules := map[string]string{}
+		for _, n := range live.Cluster().Nodes {
+			if !slices.Contains(before.Cluster().Nodes, n) {
+				rules[n.Name] = n.Rule
+			}
+		}
+		text, err := rewriteNodes(c, text, rules, node)
 		if err != nil {
 			return "", err
 		}
 
-		// Go backward, so that an edit does not move the tables that remain.
-		for i, n := range slices.Backward(c.Nodes) {
-			rule, changes := rules[n.Name]
-			if !changes {
-				continue
-			}
-			start := tables[i][0]
-			at := rulePattern.FindStringSubmatchIndex(text[start:tables[i][1]])
-			if at == nil {
-				return "", fmt.Errorf("%s has no line with its rule", n.Name)
-			}
-			text = text[:start+at[2]] + strconv.Quote(rule) + text[start+at[3]:]
+		if live.Copies() != before.Copies() {
+			text = setNumber(text, "copies", uint64(live.Copies()))
+		}
+		return text, checkDescribes(path, text, live)
+	})
+}
+
+// rewriteNodes returns text, the file of c, with new rules and without the node that is named by removed.
+func rewriteNodes(c *configs.Config, text string, rules map[string]string, removed string) (string, error) {
+	tables, err := nodeTables(c, text)
+	if err != nil {
+		return "", err
+	}
+
+	// Go backward, so that an edit does not move the tables that remain.
+	for i, n := range slices.Backward(c.Nodes) {
+		if n.Name == removed {
+			text = cutTable(text, tables[i])
+		}
+		rule, changes := rules[n.Name]
+		if !changes {
+			continue
 		}
 
-		if ok, err := describes(path, text, live); !ok {
-			return "", cmp.Or(err, errors.New("it differs from the running cluster in other settings too"))
+		start := tables[i][0]
+		at := rulePattern.FindStringSubmatchIndex(text[start:min(tables[i][1], len(text))])
+		if at == nil {
+			return "", fmt.Errorf("%s has no line with its rule", n.Name)
 		}
-		return text, nil
-	})
+		text = text[:start+at[2]] + strconv.Quote(rule) + text[start+at[3]:]
+	}
+	return text, nil
 }
 
 // RecordCopies writes the number of copies of the live map to the cluster file at path.
@@ -139,6 +199,14 @@ func describes(path, text string, live *placement.Map) (bool, error) {
 	}
 	m, err := c.Map()
 	return err == nil && m.ID() == live.ID(), nil
+}
+
+// checkDescribes is like [describes], but returns an error if the text has another map.
+func checkDescribes(path, text string, m *placement.Map) error {
+	if ok, err := describes(path, text, m); !ok {
+		return cmp.Or(err, errors.New("it differs from the running cluster in other settings too"))
+	}
+	return nil
 }
 
 // stamp sets the parts of a cluster file that the cluster decides: the epoch of live, and the nodes that were given up.

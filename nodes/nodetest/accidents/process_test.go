@@ -59,6 +59,8 @@ type process struct {
 	cmd    *exec.Cmd
 	exited chan struct{}
 
+	reading sync.WaitGroup // the output of a terminal
+
 	mu  sync.Mutex
 	out bytes.Buffer // stdout and stderr
 }
@@ -67,24 +69,31 @@ type process struct {
 func startProcess(t *testing.T, home string, port int, args ...string) *process {
 	t.Helper()
 	p := &process{t: t, cmd: exec.Command(executable(t), args...), exited: make(chan struct{})}
-	p.cmd.Dir = home
 	p.cmd.Stdout = p
 	p.cmd.Stderr = p
-	p.cmd.Env = environment(home, port)
+	p.start(home, port)
+	return p
+}
+
+func (p *process) start(home string, port int) {
+	t := p.t
+	t.Helper()
+	p.cmd.Dir = home
+	p.cmd.Env = append(environment(home, port), p.cmd.Env...)
 	check(t, p.cmd.Start())
 
 	go func() {
 		_ = p.cmd.Wait() // see ProcessState
+		p.reading.Wait()
 		close(p.exited)
 	}()
 	t.Cleanup(func() {
 		p.signal(syscall.SIGKILL)
 		<-p.exited
 		if out := p.output(); strings.Contains(out, "WARNING: DATA RACE") {
-			t.Errorf("dht %v has a data race:\n%s", args, out)
+			t.Errorf("dht %v has a data race:\n%s", p.cmd.Args[1:], out)
 		}
 	})
-	return p
 }
 
 func executable(t *testing.T) string {

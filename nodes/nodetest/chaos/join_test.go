@@ -203,8 +203,10 @@ func TestManual_Tokens(t *testing.T) {
 // TestManual_Paper follows the guide's recipe for the original design, and checks where the keys are.
 func TestManual_Paper(t *testing.T) {
 	needs.Time(t)
+	needs.Programs(t, "script")
 	t.Parallel()
-	lines := manualCommands(t, "machines.md", "A Linux box, a Mac and a phone", 12)
+	lines := manualCommands(t, "machines.md", "A Linux box, a Mac and a phone", 14)
+	lines, removal := lines[:12], lines[12:]
 	_, machines := addMachines(t, "linux", "mac", "android")
 	machines["android"].Set(hosts.Link{DialsOnly: true})
 
@@ -236,19 +238,20 @@ func TestManual_Paper(t *testing.T) {
 	machines["linux"].start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
 
 	joined.stop()
-	checkPhoneIsRemoved(t, machines["linux"], machines["android"])
+	checkPhoneIsRemoved(t, machines["linux"], machines["android"], removal)
 }
 
 // checkPhoneIsRemoved follows the guide's steps for a lost phone, whose node has stopped.
-func checkPhoneIsRemoved(t *testing.T, linux, phone machine) {
+func checkPhoneIsRemoved(t *testing.T, linux, phone machine, lines [][]string) {
 	t.Helper()
 	linux.start(t, "dht put colour blue").wait(true).await("stored on mac")
 
-	linux.start(t, "dht revoke android").wait(true)
-	apply := linux.start(t, "dht apply --rule mac=otherwise --rule android=nothing --yes")
-	apply.await("(?i)waiting for android")
-	apply.stop()
-	linux.start(t, "dht drain android --now --lose-keys --yes").wait(true)
+	linux.start(t, lines[0][2]).wait(true)
+	drain := linux.start(t, "env TERM=xterm script -qec '"+lines[1][2]+"' /dev/null <<END\ny\nEND") // at a terminal
+	if output := drain.wait(true).output(); strings.Contains(output, "dht revoke") {
+		t.Errorf("the drain advises a step that was done:\n%s", output)
+	}
+	linux.start(t, "dht apply home/cluster.toml --yes").wait(true).await("already has these settings")
 
 	linux.start(t, "dht status").wait(true).await("All keys are available")
 	linux.start(t, "dht get colour").wait(true).await("blue")

@@ -28,7 +28,7 @@ type departure struct {
 var errNoEvidence = errors.New("the change is not known to be complete")
 
 // awaitDeparture waits until the change is complete, and prints its verdict.
-func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, d departure) error {
+func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, o changeOptions, d departure) error {
 	if len(d.removed) == 0 {
 		return watchChange(ctx, a, c, d.applied.Epoch())
 	}
@@ -45,6 +45,9 @@ func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, d departu
 		lines, err := d.verdict(after)
 		for _, line := range lines {
 			a.Notef("%s", line)
+		}
+		if err == nil && o.removal != nil {
+			finishDrain(a, o, d)
 		}
 		if !errors.Is(err, errNoEvidence) {
 			return err

@@ -56,12 +56,18 @@ const applyExample = `  dht apply --rule 'linux=md5 % 2 == 0' --rule mac=otherwi
 
 const drainHelp = `Move a node's keys to the other nodes, and remove it from the cluster.
 
-Keep the node running until the command says that it may be stopped. Then remove
-it from the cluster file too, or the next dht apply would add it again. The
-keys' history stays on the node, and can be read only while it runs.
+Keep the node running until the command says that it may be stopped. The keys'
+history stays on the node, and can be read only while it runs. The machine keeps
+its access until you run dht revoke.
 
-If too few nodes remain for the number of copies, a node whose rule is "nothing"
-or ends in "only" gets all keys. The command warns and asks about that first.
+The command shows what else must change, and asks. If too few nodes remain, it
+proposes fewer copies. If no rule would claim some keys, it proposes the rule
+"otherwise" for another node. If dht invite has added the node to your cluster
+file, it is removed from there too.
+
+With --yes, it changes the copies and rules only as --copies and --rule say, and
+edits the cluster file only with one of those flags. If too few nodes remain for
+the copies, a node whose rule is "nothing" or ends in "only" then gets all keys.
 
 A node that is down can be removed as well. If it may hold the only copy of
 some keys, you must pass --lose-keys.
@@ -70,7 +76,8 @@ For a node that is leaving already, the command waits for its keys to move, or
 gives it up if it is down or has lost its data.`
 
 const drainExample = `  dht drain mac --dry-run
-  dht drain mac`
+  dht drain mac
+  dht drain pi --copies 2 --yes`
 
 const replaceHelp = `Replace a node with a new one, for example after its machine has failed.
 

@@ -204,7 +204,7 @@ func drawChange(a *app.App, before, after *placement.Map, c placement.Change, st
 // changeNotes returns the notes to print below the tables.
 func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, stored *usage) (notes []string) {
 	switch copies := before.Copies(); {
-	case len(c.Moves) == 0:
+	case len(c.Moves) == 0 && len(c.Stranded) == 0:
 		notes = append(notes, "No keys need to move.")
 	case len(c.Moves) > 1 && copies == after.Copies() && copies != events.EveryMatch:
 		// A total is a fraction of all copies, so both maps must have the same number of copies. "every-match" has no
@@ -227,6 +227,10 @@ func changeNotes(a *app.App, before, after *placement.Map, c placement.Change, s
 	for _, n := range c.Stranded {
 		if stored != nil && stored.ofNode(n.Name) == nil {
 			notes = append(notes, fmt.Sprintf("%s is down, so keys that are stored only there will be lost.", n.Name))
+			continue
+		}
+		if after.GaveUp(n.Name) {
+			notes = append(notes, n.Name+" does not serve, so keys that are stored only there will be lost.")
 			continue
 		}
 		notes = append(notes, fmt.Sprintf("%s leaves with %s: keep it running until they have moved.", n.Name,

@@ -1,0 +1,216 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"dht/client"
+	"dht/client/cli/internal/app"
+	"dht/configs"
+	"dht/configs/setup"
+	"dht/events"
+	"dht/events/membership"
+	"dht/events/util/shellword"
+	"dht/nodes/placement"
+)
+
+// Drain returns the drain command.
+func Drain(a *app.App) *cobra.Command {
+	var o changeOptions
+	var rules []string
+	var copies int
+	cmd := &cobra.Command{
+		Use:               "drain NODE",
+		Short:             "Move a node's keys away and remove it",
+		Long:              drainHelp,
+		Example:           drainExample,
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: a.CompleteNode,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if args[0] == "" { // as from an unset variable
+				return fmt.Errorf("%wthe name of the node is empty", app.ErrUsage)
+			}
+			if cmd.Flags().Changed("copies") && copies < 1 {
+				return fmt.Errorf("%w--copies must be at least 1", app.ErrUsage)
+			}
+			if o.rules, err = parseRuleChanges(rules); err != nil {
+				return err
+			}
+			if _, named := o.rules[args[0]]; named {
+				return fmt.Errorf("%w--rule names %s, which leaves: name a node that stays", app.ErrUsage, args[0])
+			}
+
+			o.removal = &removal{node: args[0], copies: events.Copies(copies), rules: o.rules}
+			return changeMap(cmd.Context(), a, o, o.removal.applyTo)
+		},
+	}
+
+	o.register(cmd)
+	cmd.Flags().IntVar(&copies, "copies", 0, "keep `N` copies of each key from then on")
+	cmd.Flags().StringArrayVar(&rules, "rule", nil, "give one node another rule, as `NODE=RULE`; may be repeated")
+	return cmd
+}
+
+// asksUser reports whether the change is shown to a person, who must confirm it.
+func (o *changeOptions) asksUser(a *app.App) bool { return !o.yes && a.CanPrompt() }
+
+// completeDrain returns the map that a drain is to apply. named is before with the changes that the command names. A
+// person is asked about what else must change. A script gets a refusal instead, with the command that names the rest.
+func completeDrain(a *app.App, o changeOptions, nodes []client.NodeStatus, before *placement.Map,
+	named events.Cluster) (events.Cluster, error) {
+	if before.Index(o.removal.node) < 0 {
+		return named, nil // see resumeDrain
+	}
+	refusal := o.removal.check(named)
+	if refusal == nil && !o.asksUser(a) {
+		return named, nil
+	}
+
+	full, heir := o.removal.complete(before, named)
+	proposed, _ := full.applyTo(before) // its rules are for members
+	after, err := placement.New(proposed)
+	if err != nil {
+		return named, cmp.Or(refusal, err)
+	}
+
+	if harm := heirHarm(nodes, before, after, heir); harm != "" {
+		refusal = fmt.Errorf("%w\n%s could take the unclaimed keys, but %s", refusal, heir, harm)
+	} else if o.asksUser(a) {
+		return proposed, nil
+	}
+	return named, fmt.Errorf("%w\nto remove %s all the same, run: %s", refusal, full.node,
+		a.CommandLine(o.drainCommand(full)))
+}
+
+// drainCommand returns the command line for r, with the other flags of o.
+func (o *changeOptions) drainCommand(r removal) string {
+	command := "dht drain " + r.node
+	if r.copies != 0 {
+		command += " --copies " + r.copies.String()
+	}
+	for _, node := range r.rules.nodes() {
+		command += " --rule " + shellword.Join(node+"="+r.rules[node])
+	}
+
+	if o.ifEpoch != 0 {
+		command += fmt.Sprint(" --if-epoch ", o.ifEpoch)
+	}
+	if o.noWait {
+		command += " --now"
+	}
+	if o.loseKeys {
+		command += " --lose-keys"
+	}
+	if o.dryRun {
+		command += " --dry-run"
+	}
+	if o.yes {
+		command += " --yes"
+	}
+	return command
+}
+
+// resumeDrain is dht drain for a node that the current map has removed already. It waits for the node's keys to move,
+// or gives the node up if it is down or unavailable.
+func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
+	current *placement.Map) error {
+	name := o.removal.node
+	change, err := c.Moving(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(change.Left, func(l client.Leaving) bool { return l.Node == name }) {
+		_, _, err := findNode(current, name)
+		return err
+	}
+	if err := o.checkEpoch(current); err != nil {
+		return err
+	}
+
+	leaving := client.NodeStatus{Name: name}
+	if i := slices.IndexFunc(change.Infos, func(info events.Info) bool { return info.Node == name }); i >= 0 {
+		leaving.Up = true
+		leaving.Info = change.Infos[i]
+	}
+
+	withLeaving := append(slices.Clone(nodes), leaving)
+	if serves(leaving) {
+		a.Notef("%s is leaving the cluster already.", name)
+		if o.dryRun {
+			return nil
+		}
+		return awaitDeparture(ctx, a, c, o, departure{removed: []string{name}, before: withLeaving, applied: current})
+	}
+
+	next := current.Cluster()
+	next.Epoch++
+	after, err := placement.New(next)
+	if err != nil {
+		return err
+	}
+	if after, err = markLost(withLeaving, current, after, o.loseKeys); err != nil {
+		return err
+	}
+
+	a.Notef("%s is leaving the cluster, but does not serve. The change will complete without it.", name)
+	if checkNoKeysLost(withLeaving, current, []string{name}) != nil {
+		a.Notef("Keys that are stored only on %s will be lost.", name)
+	}
+	if o.dryRun {
+		return nil
+	}
+
+	probeDisks(ctx, c, nodes)
+	if err := cmp.Or(app.CheckAdmin(ctx, c, nodes), checkCanHandOver(nodes, current)); err != nil {
+		return err
+	}
+	return commitChange(ctx, a, c, nodes, current, after, o)
+}
+
+// finishDrain deals with what is left of a drained node: its table in the cluster file, and its credentials.
+func finishDrain(a *app.App, o changeOptions, d departure) {
+	name := o.removal.node
+	file, err := a.LoadConfig()
+	if err != nil || a.IsExample() {
+		return
+	}
+
+	if _, err := file.Node(name); err == nil {
+		mayEdit := o.asksUser(a) || o.removal.changesMore()
+		if mayEdit && recordRemoval(file, name, d) == nil {
+			a.Notef("Removed %s from %s.", name, file.File)
+		} else {
+			warnStillInFile(a, file, name)
+		}
+	}
+
+	isRevoked := slices.ContainsFunc(d.before, func(n client.NodeStatus) bool {
+		return slices.Contains(n.Info.Revoked, name)
+	})
+	if file.Secured() && !isRevoked {
+		a.Notef("The machine of %s can still read and write keys. To revoke its certificate and its own login, run: %s",
+			name, a.CommandLine("dht revoke "+name))
+		a.Notef("If it has the admin's login, set a new password too: %s", a.CommandLine("dht users add admin"))
+	}
+}
+
+// recordRemoval writes the change d, which has removed the named node, to the cluster file.
+func recordRemoval(file *configs.Config, name string, d departure) error {
+	// If the node was leaving already, the last map that has it is an earlier one.
+	var last events.Cluster
+	for _, c := range mapsInUse(d.before) {
+		if membership.Has(c, name) && c.Epoch > last.Epoch {
+			last = c
+		}
+	}
+
+	before, err := placement.Parse(last)
+	if err != nil {
+		return err
+	}
+	return setup.RecordRemoval(file.File, name, before, d.applied)
+}

@@ -1,0 +1,125 @@
+package clustercmd
+
+import (
+	"strings"
+	"testing"
+
+	"dht/events"
+	"dht/nodes/placement"
+)
+
+const paper = "md5 % 2 == 0,sha1 % 3 == 0,otherwise"
+
+// completed returns what a person is offered for the removal r.
+func completed(t *testing.T, before *placement.Map, r removal) (full removal, heir string, after *placement.Map) {
+	t.Helper()
+	named, _ := r.applyTo(before)
+	full, heir = r.complete(before, named)
+	proposed, _ := full.applyTo(before)
+	after, err := placement.New(proposed)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return full, heir, after
+}
+
+func TestRemoval_Complete(t *testing.T) {
+	for _, tt := range []struct {
+		copies        events.Copies
+		rules, states string
+		node          string
+		flags, harm   string
+	}{
+		{1, threeEqual, "up up up", "c", "", ""},
+		{3, fourEqual, "up up up up", "c", "", ""},
+		{3, threeEqual, "up up down", "c", " --copies 2", ""},
+		{3, threeEqual + ",nothing", "up up down down", "c", " --copies 2", ""},
+		{3, "otherwise,otherwise,nothing,nothing", "up up up up", "d", "", ""},
+		{1, paper, "up up down", "c", " --rule b=otherwise", ""},
+		{3, paper, "up up down", "c", " --copies 2 --rule b=otherwise", ""},
+		{1, paper + ",nothing", "up up up up", "c", " --rule b=otherwise", ""},
+		{1, paper, "up down up", "c", " --rule b=otherwise", "it does not serve"},
+		{1, paper, "up missing up", "c", " --rule b=otherwise", "it does not serve"},
+		{events.EveryMatch, paper, "up up up", "c", " --rule b=otherwise", "b would then no longer store"},
+		{1, paper + `,prefix "p/" only`, "up up up up", "c", " --rule b=otherwise", "b would then no longer store"},
+		{1, "otherwise,nothing", "up up", "a", " --rule b=otherwise", "its rule is `nothing`"},
+	} {
+		before := withRules(t, tt.copies, tt.rules)
+		full, heir, after := completed(t, before, removal{node: tt.node})
+
+		if got := new(changeOptions).drainCommand(full); got != "dht drain "+tt.node+tt.flags {
+			t.Errorf("%+v: got %q", tt, got)
+		}
+		got := heirHarm(inStates(before, tt.states), before, after, heir)
+		if (got == "") != (tt.harm == "") || !strings.HasPrefix(got, tt.harm) {
+			t.Errorf("%+v: got the harm %q", tt, got)
+		}
+	}
+}
+
+func TestDrainCommand_KeepsTheFlags(t *testing.T) {
+	const want = "dht drain c --copies 2 --rule 'b=md5 % 1 == 0' --if-epoch 4 --now --lose-keys --dry-run --yes"
+	o := changeOptions{ifEpoch: 4, noWait: true, loseKeys: true, dryRun: true, yes: true}
+	if got := o.drainCommand(removal{node: "c", copies: 2, rules: ruleChanges{"b": "md5 % 1 == 0"}}); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestCheckFewerCopies(t *testing.T) {
+	const phone = `prefix "p/" only,`
+	for _, tt := range []struct {
+		copies, newCopies events.Copies
+		rules, states     string
+		refused           bool
+	}{
+		{3, 2, threeEqual, "up up up", false},
+		{3, 2, threeEqual, "up up down", false},
+		{3, 2, threeEqual, "full up up", false},
+		{3, 2, threeEqual, "down up up", true},
+		{3, 2, threeEqual, "missing up up", true},
+		{3, 2, threeEqual, "read-only up up", true},
+		{3, 2, threeEqual + ",nothing", "up up down down", false},
+		{2, 1, threeEqual, "down up up", false},
+		{2, 2, threeEqual, "down up up", false},
+		{2, 1, phone + "otherwise,otherwise", "down up up", false},
+		{2, 1, phone + "otherwise,otherwise", "read-only up up", true},
+		{3, 2, phone + threeEqual, "down up up up", true},
+	} {
+		before := withRules(t, tt.copies, tt.rules)
+		_, _, after := completed(t, before, removal{node: "c", copies: tt.newCopies})
+		if err := checkFewerCopies(inStates(before, tt.states), before, after); (err != nil) != tt.refused {
+			t.Errorf("%+v: got %v", tt, err)
+		}
+	}
+}
+
+// Some keys need a already. With the new rule, all do.
+func TestCheckFewerCopies_KeysMoveToANodeThatIsDown(t *testing.T) {
+	before := withRules(t, 2, threeEqual)
+	_, _, after := completed(t, before, removal{node: "c", copies: 1, rules: ruleChanges{"b": "nothing"}})
+	if err := checkFewerCopies(inStates(before, "down up up"), before, after); err == nil {
+		t.Error("got no refusal")
+	}
+}
+
+// A node whose rule has become "nothing" while it was down still has its keys.
+func TestAddGivenUp(t *testing.T) {
+	for earlier, want := range map[string]int{threeEqual: 1, "otherwise,otherwise weight 2,nothing": 0} {
+		c := withRules(t, 1, "otherwise,otherwise,nothing").Cluster()
+		c.Epoch = 2
+		before, _ := placement.New(c)
+		nodes := inStates(before, "up up down")
+		nodes[0].Info.Earlier = []events.Cluster{withRules(t, 1, earlier).Cluster()}
+
+		c.Epoch = 3
+		c.Nodes = c.Nodes[:2]
+		c.Lost = map[string]uint64{"c": 3}
+		after, _ := placement.New(c)
+
+		change := placement.Compare(before, after)
+		addGivenUp(&change, nodes, before, after)
+		if len(change.Stranded) != want {
+			t.Errorf("after %s: got %v, want %d stranded", earlier, change.Stranded, want)
+		}
+	}
+}

@@ -1,0 +1,225 @@
+//go:build unix
+
+package accidents_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"syscall"
+	"testing"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// joined is a cluster of three machines that was made by tokens. The third one is to be removed.
+type joined struct {
+	t                      *testing.T
+	first, second, leaving *machine
+}
+
+// newJoined returns a cluster with keys. rules has the rules of the three nodes.
+func newJoined(t *testing.T, copies int, rules [3]string) *joined {
+	c := &joined{t, newMachine(t, first, false), newMachine(t, first+1, false), newMachine(t, first+2, false)}
+	c.first.dht("init", "home", c.first.name+"=127.0.0.1").succeed()
+	c.first.startNode(nil)
+	c.first.invite(c.second)
+	c.first.invite(c.leaving, "--rule", rules[2], "--copies", fmt.Sprint(copies))
+	c.first.dht("apply", "--rule", c.first.name+"="+rules[0], "--rule", c.second.name+"="+rules[1], "--yes").succeed()
+
+	var lines strings.Builder
+	for i := range 60 {
+		fmt.Fprintf(&lines, `{"key":"%s%d","value":"v%[2]d"}`+"\n", []string{"k", "p/"}[i%2], i)
+	}
+	check(t, os.WriteFile(c.first.path("user/keys.jsonl"), []byte(lines.String()), 0o600))
+	c.first.dht("load", "keys.jsonl", "--timeout", needs.Patience.String()).succeed()
+	return c
+}
+
+// invite adds the node of another machine.
+func (m *machine) invite(other *machine, flags ...string) {
+	m.t.Helper()
+	m.awaitReady()
+
+	// The inviter chooses the ports, so it gets those of the new machine.
+	args := append([]string{"invite", other.name, "--yes"}, flags...)
+	invite := startProcess(m.t, m.path("user"), other.port, args...)
+	token, output := awaitToken(invite)
+	if token == "" {
+		m.t.Fatalf("dht invite prints no token:\n%s", output)
+	}
+
+	other.runs = append(other.runs, other.dht("join", strings.TrimSpace(token)))
+	invite.succeed()
+	other.awaitReady()
+}
+
+func (m *machine) awaitReady() {
+	m.t.Helper()
+	needs.Until(m.t, m.name+" is ready or exits", func() bool {
+		return strings.Contains(m.node().output(), `"msg":"ready"`) || !m.isRunning()
+	})
+	if !m.isRunning() {
+		m.t.Fatalf("%s has exited:\n%s", m.name, m.node().output())
+	}
+}
+
+// dump returns the values that dht dump prints, by key.
+func (m *machine) dump(flags ...string) (map[string]string, error) {
+	p := m.dht(append([]string{"dump"}, flags...)...)
+	p.wait()
+	if !p.cmd.ProcessState.Success() {
+		return nil, fmt.Errorf("dht dump: %s", p.output())
+	}
+
+	values := map[string]string{}
+	for line := range strings.Lines(p.output()) {
+		var item struct{ Key, Value string }
+		if json.Unmarshal([]byte(line), &item) == nil && item.Key != "" { // other lines are messages
+			values[item.Key] = item.Value
+		}
+	}
+	return values, nil
+}
+
+func (c *joined) checkKeys(want map[string]string) error {
+	got, err := c.first.dump()
+	if err == nil && !maps.Equal(got, want) {
+		return fmt.Errorf("the cluster has %v, want %v", got, want)
+	}
+	return err
+}
+
+func (c *joined) file() string {
+	text, err := os.ReadFile(filepath.Join(c.first.configDir(), "cluster.toml"))
+	check(c.t, err)
+	return string(text)
+}
+
+// kill kills the leaving node, and returns the arguments of the drain that dht doctor then advises.
+func (c *joined) kill() (drain []string) {
+	c.leaving.stopNode(syscall.SIGKILL)
+	advice := regexp.MustCompile(`drain ` + c.leaving.name + `( --[a-z-]+)*`)
+	needs.Until(c.t, "dht doctor advises a drain", func() bool {
+		doctor := c.first.dht("doctor")
+		doctor.wait()
+		drain = strings.Fields(advice.FindString(strings.Join(strings.Fields(doctor.output()), " ")))
+		return len(drain) > 0
+	})
+	return drain
+}
+
+var equalRules = [3]string{"otherwise", "otherwise", "otherwise"}
+
+// TestDrain_OneCommand removes a node with one command and one question. No other key changes, the cluster file
+// follows, the other nodes start again, and the name can be invited again.
+func TestDrain_OneCommand(t *testing.T) {
+	needs.Time(t)
+	for kind, rules := range map[string][3]string{
+		"equal":     equalRules,
+		"catch-all": {"md5 % 2 == 0", "sha1 % 3 == 0", "otherwise"},
+		"hash":      {"otherwise", "otherwise", "sha1 % 3 == 0"},
+		"prefix":    {"otherwise", "otherwise", `prefix "p/"`},
+		"confined":  {"otherwise", "otherwise", `prefix "p/" only`},
+		"nothing":   {"otherwise", "otherwise", "nothing"},
+	} {
+		for _, copies := range []int{1, 3} {
+			for _, state := range []string{"up", "dead"} {
+				t.Run(fmt.Sprint(kind, "/", copies, "/", state), func(t *testing.T) {
+					t.Parallel()
+					checkDrain(newJoined(t, copies, rules), copies, state == "dead")
+				})
+			}
+		}
+	}
+}
+
+func checkDrain(c *joined, copies int, isDead bool) {
+	want, err := c.first.dump()
+	if err != nil || len(want) != 60 {
+		c.t.Fatalf("got %d keys, %v", len(want), err)
+	}
+	own, err := c.first.dump("--node", c.leaving.name)
+	check(c.t, err)
+
+	drain := []string{"drain", c.leaving.name}
+	if isDead {
+		drain = c.kill()
+	}
+	losesKeys := isDead && copies == 1 && len(own) > 0
+	if losesKeys {
+		maps.DeleteFunc(want, func(key, _ string) bool { return own[key] != "" })
+	}
+
+	output := c.first.atTerminal("y", drain...).succeed()
+	isTruthful := losesKeys == strings.Contains(output, "will be lost")
+	if strings.Count(output, question) != 1 || !isTruthful || !strings.Contains(output, "revoke "+c.leaving.name) {
+		c.t.Errorf("want one question, a true preview, and the advice to revoke:\n%s", output)
+	}
+	check(c.t, c.checkKeys(want))
+
+	output = c.first.dht("apply", "home/cluster.toml", "--yes").succeed()
+	if !strings.Contains(output, "already has these settings") {
+		c.t.Fatalf("the cluster file differs from the cluster:\n%s", output)
+	}
+	c.first.dht("revoke", c.leaving.name).succeed()
+
+	for _, m := range []*machine{c.leaving, c.second, c.first} {
+		m.stopNode(syscall.SIGTERM)
+	}
+	c.first.startNode(nil)
+	c.second.startNode(nil)
+	needs.Eventually(c.t, func() error { return c.checkKeys(want) })
+
+	c.first.invite(c.leaving)
+	check(c.t, c.checkKeys(want))
+}
+
+// A script gets no change of the copies or of the cluster file that it has not named.
+func TestDrain_Script(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newJoined(t, 3, equalRules)
+
+	refused := c.first.atTerminal("y", "drain", c.leaving.name, "--yes")
+	refused.wait()
+	command := regexp.MustCompile(`drain \w+ --copies 2 --yes`).FindString(refused.output())
+	if refused.cmd.ProcessState.ExitCode() != 4 || command == "" {
+		t.Fatalf("want a refusal with the complete command:\n%s", refused.output())
+	}
+	c.first.dht(strings.Fields(command)...).succeed()
+	if text := c.file(); strings.Count(text, "[[node]]") != 2 || !strings.Contains(text, "copies = 2") {
+		t.Errorf("the file lacks the change:\n%s", text)
+	}
+
+	c.leaving.stopNode(syscall.SIGTERM)
+	c.first.invite(c.leaving, "--copies", "2")
+	before := c.file()
+	output := c.first.atTerminal("y", "drain", c.leaving.name, "--yes").succeed()
+	if c.file() != before || !strings.Contains(output, "Remove "+c.leaving.name+" from") {
+		t.Errorf("want advice, and an unchanged file:\n%s\n%s", output, c.file())
+	}
+}
+
+// With fewer copies, every key would need the dead node.
+func TestDrain_WrongNode(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newJoined(t, 3, equalRules)
+	c.kill()
+
+	drain := c.first.atTerminal("y", "drain", c.second.name)
+	drain.wait()
+	if !strings.Contains(drain.output(), "keys would need "+c.leaving.name+", which is down") {
+		t.Errorf("want a refusal:\n%s", drain.output())
+	}
+	c.first.dht("put", "k", "v").succeed()
+}
