@@ -97,8 +97,8 @@ func RecordRules(path string, rules map[string]string, live *placement.Map) erro
 	})
 }
 
-// RecordRemoval undoes [Record] for a node that has left, and writes the rules and copies that have changed with that.
-// before is the last map that had the node, and live is the current one.
+// RecordRemoval undoes [Record] for a node that the map live has removed, and writes the rules and copies that have
+// changed with that. before is the previous map.
 //
 // It refuses a node that has not joined by token, because that one may run from this file. It also refuses a file that
 // differs from before, so that it overwrites no edit that has yet to be applied.

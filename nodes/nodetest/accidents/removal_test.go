@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -198,6 +199,13 @@ func TestDrain_Script(t *testing.T) {
 		t.Errorf("the file lacks the change:\n%s", text)
 	}
 
+	// A drain that was interrupted may have completed in the background.
+	again := c.first.dht("drain", c.leaving.name, "--yes")
+	again.wait()
+	if again.cmd.ProcessState.Success() || !strings.Contains(again.output(), "revoke "+c.leaving.name) {
+		t.Errorf("want an error, and the advice to revoke:\n%s", again.output())
+	}
+
 	c.leaving.stopNode(syscall.SIGTERM)
 	c.first.invite(c.leaving, "--copies", "2")
 	before := c.file()
@@ -222,4 +230,63 @@ func TestDrain_WrongNode(t *testing.T) {
 		t.Errorf("want a refusal:\n%s", drain.output())
 	}
 	c.first.dht("put", "k", "v").succeed()
+}
+
+// injectIntoSyncs makes the syncs of a node fail or hang. fault is as for the option inject of strace.
+func injectIntoSyncs(node *process, fault string) {
+	t := node.t
+	p := &process{t: t, exited: make(chan struct{})}
+	p.cmd = exec.Command("strace", "-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync",
+		"-e", "inject=fsync,fdatasync:"+fault, "-p", fmt.Sprint(node.cmd.Process.Pid))
+	p.cmd.Stderr = p
+	p.start(t.TempDir(), 0)
+
+	needs.Until(t, "strace attaches", func() bool { return p.hasExited() || strings.Contains(p.output(), "attached") })
+	if p.hasExited() {
+		t.Skip("strace may not attach here:", p.output())
+	}
+}
+
+// The trial write before a change of the map finds a disk that fails or hangs.
+func TestProbe_BadDisk(t *testing.T) {
+	needs.Time(t)
+	needs.Programs(t, "strace")
+
+	// The node is alone and idle, because it would exit if one of its own writes met the fault.
+	t.Run("fails with the only copy", func(t *testing.T) {
+		t.Parallel()
+		m := newMachine(t, first, false)
+		m.dht("init", "home", m.name+"=127.0.0.1").succeed()
+		m.startNode(nil)
+		m.awaitReady()
+		m.dht("put", "k", "value").succeed()
+		injectIntoSyncs(m.node(), "error=EIO")
+
+		output := m.dht("apply", "--rule", m.name+"=otherwise weight 2", "--dry-run").succeed()
+		if !strings.Contains(output, "cannot store a new cluster map") || m.dht("get", "k").succeed() != "value" {
+			t.Errorf("want a warning, and the value:\n%s", output)
+		}
+	})
+
+	t.Run("hangs with the only copy", func(t *testing.T) {
+		t.Parallel()
+		c := newTrio(t)
+		want := c.read("linux")
+		injectIntoSyncs(c.nodes["mac"], "delay_enter=300s")
+
+		c.advised(c.change("drain", "linux"), `any change would hide the keys of mac`)
+		check(t, c.unreadable("android", want))
+	})
+
+	t.Run("fails with one of three copies", func(t *testing.T) {
+		t.Parallel()
+		c := newJoined(t, 3, equalRules)
+		want, err := c.first.dump()
+		check(t, err)
+		injectIntoSyncs(c.leaving.node(), "error=EIO")
+
+		c.first.atTerminal("y", "drain", c.leaving.name).succeed()
+		c.leaving.node().wait()
+		check(t, c.checkKeys(want))
+	})
 }

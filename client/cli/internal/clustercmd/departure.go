@@ -47,7 +47,7 @@ func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, o changeO
 			a.Notef("%s", line)
 		}
 		if err == nil && o.removal != nil {
-			finishDrain(a, o, d)
+			adviseOnRemoved(a, d.before, o.removal.node)
 		}
 		if !errors.Is(err, errNoEvidence) {
 			return err

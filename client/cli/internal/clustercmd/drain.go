@@ -10,10 +10,8 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
-	"dht/configs"
 	"dht/configs/setup"
 	"dht/events"
-	"dht/events/membership"
 	"dht/events/util/shellword"
 	"dht/nodes/placement"
 )
@@ -65,7 +63,10 @@ func completeDrain(a *app.App, o changeOptions, nodes []client.NodeStatus, befor
 	if before.Index(o.removal.node) < 0 {
 		return named, nil // see resumeDrain
 	}
-	refusal := o.removal.check(named)
+	after, refusal := o.removal.parse(named)
+	if refusal == nil && o.removal.copies == 0 && !o.dryRun {
+		refusal = checkConfinedNodesUp(nodes, before, after)
+	}
 	if refusal == nil && !o.asksUser(a) {
 		return named, nil
 	}
@@ -114,6 +115,15 @@ func (o *changeOptions) drainCommand(r removal) string {
 	return command
 }
 
+// adviseLoseKeys adds the complete command of a drain to err, the refusal to give up keys.
+func adviseLoseKeys(a *app.App, o changeOptions, err error) error {
+	if o.removal == nil {
+		return err
+	}
+	o.loseKeys = true
+	return fmt.Errorf("%w\nto give those keys up, run: %s", err, a.CommandLine(o.drainCommand(*o.removal)))
+}
+
 // resumeDrain is dht drain for a node that the current map has removed already. It waits for the node's keys to move,
 // or gives the node up if it is down or unavailable.
 func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
@@ -124,6 +134,12 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 		return err
 	}
 	if !slices.ContainsFunc(change.Left, func(l client.Leaving) bool { return l.Node == name }) {
+		// An interrupted drain may have completed in the background.
+		hasLeft := func(c events.MapChange) bool { return c.Kind == events.NodeLeft && c.Node == name }
+		if slices.ContainsFunc(current.Cluster().Changes, hasLeft) {
+			a.Notef("%s has left the cluster already.", name)
+			adviseOnRemoved(a, nodes, name)
+		}
 		_, _, err := findNode(current, name)
 		return err
 	}
@@ -153,7 +169,7 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 		return err
 	}
 	if after, err = markLost(withLeaving, current, after, o.loseKeys); err != nil {
-		return err
+		return adviseLoseKeys(a, o, err)
 	}
 
 	a.Notef("%s is leaving the cluster, but does not serve. The change will complete without it.", name)
@@ -164,53 +180,41 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 		return nil
 	}
 
-	probeDisks(ctx, c, nodes)
+	probeDisks(ctx, a, c, nodes)
 	if err := cmp.Or(app.CheckAdmin(ctx, c, nodes), checkCanHandOver(nodes, current)); err != nil {
 		return err
 	}
 	return commitChange(ctx, a, c, nodes, current, after, o)
 }
 
-// finishDrain deals with what is left of a drained node: its table in the cluster file, and its credentials.
-func finishDrain(a *app.App, o changeOptions, d departure) {
-	name := o.removal.node
+// recordDrain writes a drain to this machine's cluster file, if a person has confirmed it, or a script has named new
+// copies or rules. If the file cannot be edited, [adviseOnRemoved] says what to do.
+func recordDrain(a *app.App, o changeOptions, before, after *placement.Map) {
+	mayEdit := o.asksUser(a) || o.removal.changesMore()
+	if !mayEdit || a.IsExample() {
+		return
+	}
+	file, err := a.LoadConfig()
+	if err == nil && setup.RecordRemoval(file.File, o.removal.node, before, after) == nil {
+		a.Notef("Removed %s from %s.", o.removal.node, file.File)
+	}
+}
+
+// adviseOnRemoved names what is left of a node whose drain is complete: its table in the cluster file, and its
+// credentials.
+func adviseOnRemoved(a *app.App, nodes []client.NodeStatus, name string) {
 	file, err := a.LoadConfig()
 	if err != nil || a.IsExample() {
 		return
 	}
-
 	if _, err := file.Node(name); err == nil {
-		mayEdit := o.asksUser(a) || o.removal.changesMore()
-		if mayEdit && recordRemoval(file, name, d) == nil {
-			a.Notef("Removed %s from %s.", name, file.File)
-		} else {
-			warnStillInFile(a, file, name)
-		}
+		warnStillInFile(a, file, name)
 	}
 
-	isRevoked := slices.ContainsFunc(d.before, func(n client.NodeStatus) bool {
-		return slices.Contains(n.Info.Revoked, name)
-	})
-	if file.Secured() && !isRevoked {
-		a.Notef("The machine of %s can still read and write keys. To revoke its certificate and its own login, run: %s",
-			name, a.CommandLine("dht revoke "+name))
+	hasRevoked := func(n client.NodeStatus) bool { return slices.Contains(n.Info.Revoked, name) }
+	if file.Secured() && !slices.ContainsFunc(nodes, hasRevoked) {
+		a.Notef("The machine of %s can still read and write keys. To revoke its certificate and any login of its own, "+
+			"run: %s", name, a.CommandLine("dht revoke "+name))
 		a.Notef("If it has the admin's login, set a new password too: %s", a.CommandLine("dht users add admin"))
 	}
-}
-
-// recordRemoval writes the change d, which has removed the named node, to the cluster file.
-func recordRemoval(file *configs.Config, name string, d departure) error {
-	// If the node was leaving already, the last map that has it is an earlier one.
-	var last events.Cluster
-	for _, c := range mapsInUse(d.before) {
-		if membership.Has(c, name) && c.Epoch > last.Epoch {
-			last = c
-		}
-	}
-
-	before, err := placement.Parse(last)
-	if err != nil {
-		return err
-	}
-	return setup.RecordRemoval(file.File, name, before, d.applied)
 }

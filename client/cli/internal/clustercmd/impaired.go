@@ -23,10 +23,11 @@ import (
 
 // probeDisks lets the nodes that seem healthy try a write, and updates the status of those that cannot. A node that
 // is too old for the request keeps its status.
-func probeDisks(ctx context.Context, c *client.Client, nodes []client.NodeStatus) {
+func probeDisks(ctx context.Context, a *app.App, c *client.Client, nodes []client.NodeStatus) {
 	// A node does not answer if its write hangs, or if it has exited after a failed one. A new status shows both.
 	newStatus := sync.OnceValues(func() ([]client.NodeStatus, error) { return c.Status(ctx) })
 
+	serving := namesOf(nodes, serves)
 	var probes sync.WaitGroup
 	for i, n := range nodes {
 		if !serves(n) || n.Info.Health == events.HealthBadDisk {
@@ -45,6 +46,12 @@ func probeDisks(ctx context.Context, c *client.Client, nodes []client.NodeStatus
 		})
 	}
 	probes.Wait()
+
+	for _, name := range namesOf(nodes, func(n client.NodeStatus) bool { return n.Up && !serves(n) }) {
+		if slices.Contains(serving, name) {
+			a.Warnf("%s has failed a trial write, and counts as down: %s", name, statusOf(nodes, name).Info.Unready)
+		}
+	}
 }
 
 // cannotAdoptMap reports whether a running node would fail to store a new map. A full disk has spare space for that.

@@ -34,14 +34,13 @@ func (r removal) applyTo(m *placement.Map) (events.Cluster, error) {
 	return c, err
 }
 
-// check returns an error unless c, the result of r, is a valid map.
-func (r removal) check(c events.Cluster) error {
+// parse returns the map of c, the result of r, or the reason why that is not valid.
+func (r removal) parse(c events.Cluster) (*placement.Map, error) {
 	if len(c.Nodes) < int(c.Copies) {
-		return fmt.Errorf("%w: copies = %s needs at least that many nodes: add one before %s leaves\n"+
+		return nil, fmt.Errorf("%w: copies = %s needs at least that many nodes: add one before %s leaves\n"+
 			"if its machine was reinstalled or replaced, run: dht invite %[3]s", events.ErrRefused, c.Copies, r.node)
 	}
-	_, err := placement.New(c)
-	return err
+	return placement.New(c)
 }
 
 // complete returns r with what else must change, and the heir if one is needed. c is the result of r on before. The

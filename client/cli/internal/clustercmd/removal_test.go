@@ -1,9 +1,13 @@
 package clustercmd
 
 import (
+	"errors"
+	"reflect"
 	"strings"
 	"testing"
 
+	"dht/client"
+	"dht/client/cli/internal/app"
 	"dht/events"
 	"dht/nodes/placement"
 )
@@ -54,6 +58,15 @@ func TestRemoval_Complete(t *testing.T) {
 		if (got == "") != (tt.harm == "") || !strings.HasPrefix(got, tt.harm) {
 			t.Errorf("%+v: got the harm %q", tt, got)
 		}
+	}
+}
+
+func TestRemoval_CompleteKeepsWhatIsNamed(t *testing.T) {
+	before := withRules(t, 3, paper)
+	r := removal{node: "c", copies: 1, rules: ruleChanges{"a": "md5 % 4 == 0"}}
+	named, _ := r.applyTo(before)
+	if full, heir := r.complete(before, named); !reflect.DeepEqual(full, r) || heir != "" {
+		t.Errorf("got %+v and the heir %q, want %+v", full, heir, r)
 	}
 }
 
@@ -121,5 +134,32 @@ func TestAddGivenUp(t *testing.T) {
 		if len(change.Stranded) != want {
 			t.Errorf("after %s: got %v, want %d stranded", earlier, change.Stranded, want)
 		}
+	}
+}
+
+// A script whose drain would need the sleeping phone is told of the copies that do without it.
+func TestCompleteDrain_PhoneIsAsleep(t *testing.T) {
+	before := withRules(t, 3, threeEqual+",nothing")
+	o := changeOptions{yes: true, removal: &removal{node: "c"}}
+	named, _ := o.removal.applyTo(before)
+
+	if _, err := completeDrain(new(app.App), o, inStates(before, "up up down up"), before, named); err != nil {
+		t.Errorf("while the phone is up: %v", err)
+	}
+	_, err := completeDrain(new(app.App), o, inStates(before, "up up down down"), before, named)
+	if !errors.Is(err, events.ErrRefused) || !strings.HasSuffix(err.Error(), " drain c --copies 2 --yes") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// The keys of a prefix say nothing about the number of the others.
+func TestKeysAtStake_BesideAPrefix(t *testing.T) {
+	nodes := []client.NodeStatus{
+		{Name: "a", Up: true, Prefix: true, Info: events.Info{Keys: 1000}},
+		{Name: "b", Up: true, Expected: 0.5, Info: events.Info{Keys: 10}},
+		{Name: "c", Expected: 0.5},
+	}
+	if got := keysAtStake(nodes, []string{"c"}); got != "about 10 keys" {
+		t.Errorf("got %q", got)
 	}
 }
