@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"dht/configs/choice"
 	"dht/events"
 	"dht/nodes/placement"
 )
@@ -106,6 +107,10 @@ func Load(path string) (*Config, error) {
 		return Parse(Default, three)
 	}
 	path = expandHome(path, path) // a shell may not have expanded it
+	if path == choice.Link() {    // the credentials beside this link are those of another cluster
+		path = cmp.Or(Find(path), path)
+	}
+
 	text, err := ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("%w: read cluster file: %w", events.ErrConfig, err)

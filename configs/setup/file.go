@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"dht/configs"
+	"dht/events/util/shellword"
 )
 
 // Host is a machine on which a node is to run. A host without an address, such as a phone, only dials out. Its node is
@@ -112,4 +113,13 @@ func nodesText(there []configs.Node, hosts []Host) []byte {
 		}
 	}
 	return []byte(text.String())
+}
+
+// ApplyCommand returns the command that applies the cluster file of c. The built-in file has no path, and the user may
+// have another default, so the command names the example twice.
+func ApplyCommand(c *configs.Config) string {
+	if c.File == configs.Default {
+		return "dht -c example apply example"
+	}
+	return "dht apply " + shellword.Path(c.File)
 }

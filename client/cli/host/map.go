@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"dht/configs"
+	"dht/configs/setup"
 	"dht/events"
 	"dht/events/util/shellword"
 	"dht/nodes/placement"
@@ -50,7 +51,7 @@ func (n *Node) loadMaps(file *placement.Map, recorded []*placement.Map) (m *plac
 			"file", n.config.File, "epoch", file.Epoch(), "current", m.Epoch())
 	case m.ID() != file.ID() && isMember && len(n.o.Maps) == 0:
 		n.log.Warn("the cluster file lists other nodes than the cluster map, which stays in use",
-			"to change the map", "dht apply "+shellword.Path(n.config.File))
+			"to change the map", setup.ApplyCommand(n.config))
 	}
 	return m, known[1:], nil
 }

@@ -4,6 +4,7 @@ package accidents_test
 
 import (
 	"bytes"
+	"cmp"
 	"os"
 	"os/exec"
 	"strconv"
@@ -60,6 +61,7 @@ type process struct {
 	exited chan struct{}
 
 	reading sync.WaitGroup // the output of a terminal
+	job     *os.Process    // dht itself, if cmd is a shell
 
 	mu  sync.Mutex
 	out bytes.Buffer // stdout and stderr
@@ -125,7 +127,7 @@ func (p *process) output() string {
 	return p.out.String()
 }
 
-func (p *process) signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it may have exited
+func (p *process) signal(s syscall.Signal) { _ = cmp.Or(p.job, p.cmd.Process).Signal(s) } // it may have exited
 
 func (p *process) hasExited() bool {
 	select {

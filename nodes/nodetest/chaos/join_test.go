@@ -119,7 +119,7 @@ func (p *process) token() string {
 // bootstrap starts a cluster that consists of m.
 func (m machine) bootstrap(t *testing.T) {
 	t.Helper()
-	m.start(t, "dht init home").wait(true).await("(?s)Wrote cluster.*now your default.*With one copy")
+	m.start(t, "dht init home").wait(true).await("(?s)Wrote cluster.*With one copy.*now your default")
 	m.start(t, "dht invite early").wait(false).await("start the node first")
 	m.start(t, "dht node").await(readyPattern)
 }

@@ -262,3 +262,21 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 		}
 	}
 }
+
+// Outside a clone, a node of the example is drained, and comes back by the advice of dht doctor.
+func TestExample_DrainedNodeComesBack(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "laptop")
+	m := machines["laptop"]
+
+	up := m.start(t, "dht up")
+	up.await(`Ready\.`)
+	m.start(t, "dht drain mac --yes").wait(true)
+	up.stop()
+	m.start(t, "dht up").await(`Ready\.`)
+
+	advice := m.start(t, "dht doctor").await(`dht (-c \S+ )?apply \S+`)
+	m.start(t, advice+" --yes").wait(true)
+	m.start(t, "dht rules --live").wait(true).await("mac")
+}

@@ -1,13 +1,141 @@
 package nodecmd
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"log/slog"
 	"path/filepath"
+	"strings"
 
 	"dht/client/cli/doctor"
+	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/proc"
 	"dht/configs"
+	"dht/configs/choice"
 	"dht/configs/setup"
+	"dht/events/util/shellword"
 )
+
+// A user's first cluster becomes the default. After that only the user can decide, because an abandoned cluster looks
+// like one that is merely off. So dht init and dht join ask a person. In a script they keep the default, and print the
+// command that changes it.
+
+// askDefault asks whether a new cluster is to replace the default. It returns false if there is none, or nobody to ask.
+func askDefault(ctx context.Context, a *app.App) (bool, error) {
+	old := configs.Find(configs.UserFile())
+	if old == "" || !a.CanPrompt() || !proc.WasTyped() {
+		return false, nil
+	}
+	a.Notef("Without -c, your commands and cron jobs use %s. Nothing is deleted, whatever you answer.", old)
+	return a.Confirm(ctx, "make the new cluster your default instead? [y/N] ")
+}
+
+// switchDefault makes file, an absolute path, the default in place of another. It returns a note with the result.
+func switchDefault(file string) string {
+	earlier := "The earlier default was gone."
+	if old := configs.Find(configs.UserFile()); old != "" {
+		earlier = "For the earlier one, pass -c " + shellword.Path(old) + ". Its node and service were left alone."
+	}
+
+	undo, err := choice.Set(file)
+	if err != nil {
+		return defaultFailed(file, err)
+	}
+	return fmt.Sprintf("%s is now your default cluster file. %s\nTo undo that: %s", file, earlier, undo)
+}
+
+// keptDefault returns the note that file, an absolute path, has not become the default.
+func keptDefault(file string) string {
+	return fmt.Sprintf("Without -c, your commands still use %s.\nFor this cluster, pass -c %s, or run: %s",
+		cmp.Or(configs.Find(configs.UserFile()), configs.UserFile()), shellword.Path(file), choice.Command(file))
+}
+
+func defaultFailed(file string, err error) string {
+	return fmt.Sprintf("Could not make %s your default cluster file: %s. Set DHT_CONFIG=%s instead.",
+		file, app.UserMessage(err), shellword.Path(file))
+}
+
+// settleInit applies the rule above to a file of dht init, and returns a note with the result. wanted is the answer to
+// [askDefault].
+func settleInit(file string, wanted bool) string {
+	abs, err := filepath.Abs(file)
+	if err == nil {
+		abs, err = filepath.EvalSymlinks(abs)
+	}
+	if err != nil {
+		return defaultFailed(file, err)
+	}
+	if wanted {
+		return switchDefault(abs)
+	}
+
+	switch found, err := configs.MakeFound(abs); {
+	case err != nil:
+		return defaultFailed(abs, err)
+	case found == abs:
+		return fmt.Sprintf("%s is now your default cluster file, linked from %s.", file, configs.UserFile())
+	}
+	return keptDefault(abs)
+}
+
+// joinDefault applies the rule above to dht join. The question comes before the node starts to log. The default changes
+// only once the cluster file exists, so that a failed join leaves it as it was.
+type joinDefault struct {
+	file    string // "" if it is the default anyway
+	wanted  bool
+	settled bool
+	note    string // the result of settle, until it is printed
+}
+
+// planDefault decides whether the cluster of e becomes the default. A repeated join only starts the node, and changes
+// nothing.
+func planDefault(ctx context.Context, a *app.App, e *enrollment) (d *joinDefault, err error) {
+	if e.dir == defaultDir() {
+		return new(joinDefault), nil
+	}
+
+	d = &joinDefault{file: setup.File(e.dir)}
+	switch {
+	case configs.Find(d.file) != "":
+	case configs.Find(configs.UserFile()) == "":
+		d.wanted = true
+	default:
+		d.wanted, err = askDefault(ctx, a)
+	}
+	return d, err
+}
+
+// isKept reports whether commands will need -c for the joined cluster.
+func (d *joinDefault) isKept() bool { return d.file != "" && !d.wanted }
+
+// command adds -c to a dht command for the joined cluster, if it needs that.
+func (d *joinDefault) command(line string) string {
+	if !d.isKept() {
+		return line
+	}
+	return "dht -c " + shellword.Path(d.file) + strings.TrimPrefix(line, "dht")
+}
+
+// settle changes the default, if that is wanted. Only its first call has an effect.
+func (d *joinDefault) settle() {
+	switch {
+	case d.settled:
+	case d.wanted:
+		d.note = switchDefault(d.file)
+	case d.isKept():
+		d.note = keptDefault(d.file)
+	}
+	d.settled = true
+}
+
+// report prints the result of settle, once.
+func (d *joinDefault) report(a *app.App) {
+	if d.note != "" {
+		a.Notef("%s", d.note)
+		d.note = ""
+	}
+}
 
 // restoreDefault makes c the user's default cluster if its directory has the CA key, and there is no default. dht init
 // has made that link, but a backup of the directory lacks it.

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // Command is like [Shell], but runs a command without shell syntax by exec, so that it replaces the shell process. Such
@@ -41,4 +43,21 @@ func KillGroup(cmd *exec.Cmd) {
 	if cmd.Process != nil {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
 	}
+}
+
+// WasTyped reports whether a person has typed this process's command at the terminal on stdin. An interactive shell
+// makes each command the leader of the foreground process group. A script's commands stay in the script's group, and a
+// program that opens a terminal for a command makes that the leader of a session.
+func WasTyped() bool {
+	if os.Getenv("SUDO_USER") != "" { // sudo gives its command a group of its own, also in a script
+		return false
+	}
+
+	self := os.Getpid()
+	foreground, err := unix.IoctlGetInt(int(os.Stdin.Fd()), unix.TIOCGPGRP)
+	if err != nil || foreground != self {
+		return false
+	}
+	session, err := unix.Getsid(0)
+	return err == nil && session != self
 }

@@ -67,3 +67,6 @@ func InstallAsDHT(self, dir string) error {
 	}
 	return os.WriteFile(filepath.Join(dir, "dht.exe"), program, 0o700)
 }
+
+// WasTyped returns false, because a console does not show whether a person or a script has started this process.
+func WasTyped() bool { return false }
