@@ -15,6 +15,7 @@ import (
 	"dht/configs/choice"
 	"dht/configs/setup"
 	"dht/events/util/shellword"
+	"dht/nodes/invite"
 )
 
 // A user's first cluster becomes the default. After that only the user can decide, because an abandoned cluster looks
@@ -35,7 +36,7 @@ func askDefault(ctx context.Context, a *app.App) (bool, error) {
 func switchDefault(file string) string {
 	earlier := "The earlier default was gone."
 	if old := configs.Find(configs.UserFile()); old != "" {
-		earlier = "For the earlier one, pass -c " + shellword.Path(old) + ". Its node and service were left alone."
+		earlier = "For the earlier one, pass -c " + shellword.Path(old) + ". No node or service was stopped."
 	}
 
 	undo, err := choice.Set(file)
@@ -79,8 +80,22 @@ func settleInit(file string, wanted bool) string {
 	return keptDefault(abs)
 }
 
-// joinDefault applies the rule above to dht join. The question comes before the node starts to log. The default changes
-// only once the cluster file exists, so that a failed join leaves it as it was.
+// askJoinDefault is [askDefault] for dht join. It asks before the token is used, so that an interrupt changes nothing.
+// It does not ask a node that returns to the default cluster, or a repeated join, which only starts the node.
+func askJoinDefault(ctx context.Context, a *app.App, token invite.Token) (bool, error) {
+	e := &enrollment{token: token}
+	e.chooseDir()
+	ca, _, _ := setup.Identity(defaultDir())
+	isReturning := token.FindCA(ca) != nil && configs.Find(filepath.Join(defaultDir(), "tls", token.Name+".key")) != ""
+	hasJoined := isEnrolled(token) && configs.Find(setup.File(e.dir)) != ""
+	if e.dir == defaultDir() || isReturning || hasJoined {
+		return false, nil
+	}
+	return askDefault(ctx, a)
+}
+
+// joinDefault applies the rule above to dht join. The default changes only once the cluster file exists, so that a
+// failed join leaves it as it was.
 type joinDefault struct {
 	file    string // "" if it is the default anyway
 	wanted  bool
@@ -88,22 +103,15 @@ type joinDefault struct {
 	note    string // the result of settle, until it is printed
 }
 
-// planDefault decides whether the cluster of e becomes the default. A repeated join only starts the node, and changes
-// nothing.
-func planDefault(ctx context.Context, a *app.App, e *enrollment) (d *joinDefault, err error) {
+// planDefault decides whether the cluster of e becomes the default. wanted is the answer to [askJoinDefault].
+func planDefault(e *enrollment, wanted bool) *joinDefault {
 	if e.dir == defaultDir() {
-		return new(joinDefault), nil
+		return new(joinDefault)
 	}
 
-	d = &joinDefault{file: setup.File(e.dir)}
-	switch {
-	case configs.Find(d.file) != "":
-	case configs.Find(configs.UserFile()) == "":
-		d.wanted = true
-	default:
-		d.wanted, err = askDefault(ctx, a)
-	}
-	return d, err
+	file := setup.File(e.dir)
+	replacesGone := configs.Find(configs.UserFile()) == "" && configs.Find(file) == ""
+	return &joinDefault{file: file, wanted: wanted || replacesGone}
 }
 
 // isKept reports whether commands will need -c for the joined cluster.
