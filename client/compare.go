@@ -125,7 +125,7 @@ func (v *view) differences(l *lister, keys []placement.Listed) (d differences) {
 		c := Change{ID: id, Type: events.EventPut, Key: k.Key, Node: l.names[k.Nodes[0]], Version: k.Version,
 			Bytes: k.Bytes, Expires: k.Expires}
 		if l.inline && k.Bytes <= int64(v.o.Values) {
-			c.Value = l.value(k)
+			c.Value = l.value(k.Nodes[0], k)
 		}
 		// A key that a transaction has locked is listed as empty, so an empty value must be read too.
 		if !certain || k.Bytes == 0 || lacksValue(&c, v.o.Values) {

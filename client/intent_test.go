@@ -1,7 +1,9 @@
 package client_test
 
 import (
+	"fmt"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,11 +36,22 @@ func TestClient_ReadsLockedKeys(t *testing.T) {
 	if r, err := cl.Get(t.Context(), []byte("k")); err != nil || string(r.Value) != "v" || r.Expires != 0 {
 		t.Errorf("get: %+v, %v; want v", r, err)
 	}
+
+	// These keys put the locked one on a page whose values come with the listing.
+	earlier := func(yield func(client.Item, error) bool) {
+		for i := 0; i < 1100 && yield(client.Item{Key: fmt.Append(nil, "a", i), Value: []byte("-")}, nil); i++ {
+		}
+	}
+	if _, err := cl.Load(t.Context(), earlier, func() {}); err != nil {
+		t.Fatal(err)
+	}
+
 	for _, node := range []string{"", "mac"} {
 		lock()
 		values := ""
 		for item, err := range cl.Dump(t.Context(), node, nil) {
-			if values += string(item.Value); err != nil || item.Expires != 0 {
+			values += strings.TrimPrefix(string(item.Value), "-")
+			if err != nil || item.Expires != 0 {
 				t.Errorf("dump of %q: %+v, %v", node, item, err)
 			}
 		}

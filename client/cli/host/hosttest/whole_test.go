@@ -1,6 +1,7 @@
 package hosttest_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -56,9 +57,7 @@ func operations() []operation {
 		{name: "List", read: func(ctx context.Context, c *client.Client, prefix []byte) ([]string, error) {
 			return collect(c.List(ctx, prefix), func(k client.Key) []byte { return k.Key })
 		}},
-		{name: "Dump", read: func(ctx context.Context, c *client.Client, prefix []byte) ([]string, error) {
-			return collect(c.Dump(ctx, "", prefix), func(item client.Item) []byte { return item.Key })
-		}},
+		{name: "Dump", read: readDump},
 		{name: "Page", read: func(ctx context.Context, c *client.Client, prefix []byte) ([]string, error) {
 			return readPages(ctx, c, client.Listing{Prefix: prefix, Once: true})
 		}},
@@ -255,7 +254,7 @@ func (c *changingCluster) load(prefix string, n int) (keys [][]byte) {
 		keys = append(keys, fmt.Append(nil, prefix, i))
 	}
 	_, err := c.admin.Load(c.t.Context(), func(yield func(client.Item, error) bool) {
-		for i := 0; i < n && yield(client.Item{Key: keys[i], Value: []byte("v")}, nil); i++ {
+		for i := 0; i < n && yield(client.Item{Key: keys[i], Value: keys[i]}, nil); i++ {
 		}
 	}, func() {})
 	must(c.t, err)
@@ -364,11 +363,21 @@ func (c *changingCluster) countByFolder() map[string]int {
 func collect[T any](all iter.Seq2[T, error], keyOf func(T) []byte) (keys []string, failed error) {
 	for element, err := range all {
 		failed = errors.Join(failed, err)
-		if err == nil {
-			keys = append(keys, string(keyOf(element)))
+		if key := keyOf(element); err == nil && key != nil {
+			keys = append(keys, string(key))
 		}
 	}
 	return keys, failed
+}
+
+// readDump counts only the keys that have the right value, which is the key itself.
+func readDump(ctx context.Context, c *client.Client, prefix []byte) ([]string, error) {
+	return collect(c.Dump(ctx, "", prefix), func(item client.Item) []byte {
+		if !bytes.Equal(item.Value, item.Key) {
+			return nil
+		}
+		return item.Key
+	})
 }
 
 func readPages(ctx context.Context, c *client.Client, l client.Listing) (keys []string, err error) {
