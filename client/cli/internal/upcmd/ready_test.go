@@ -24,3 +24,22 @@ func TestWillRedial(t *testing.T) {
 		}
 	}
 }
+
+func TestProcess_Node(t *testing.T) {
+	for command, want := range map[string]string{
+		`exec env DHT_LOG=text dht -c "${DHT_CONFIG:-example}" node linux`: "linux",
+		"env DHT_LOG=text dht node pi --join 127.0.0.1:4222":               "pi",
+		`sleep 1; exec ./dht.exe -q -c "my file.toml" node mac`:            "mac",
+		"dht run --prefix blog/ --restart -- node server.js":               "",
+		"dht run --prefix blog/ node app":                                  "",
+		"dht -q run --prefix blog/ --restart node app":                     "",
+		`sh -c 'exec dht --timeout=1s node pi 2>log'`:                      "pi",
+		"dht get a && dht node pi":                                         "pi",
+		"cd dht-demo; node build.js":                                       "",
+		"dht node --redis 127.0.0.1:6379":                                  "",
+	} {
+		if got := (process{command: command}).node(); got != want {
+			t.Errorf("%s: got %q, want %q", command, got, want)
+		}
+	}
+}
