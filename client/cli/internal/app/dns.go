@@ -19,13 +19,13 @@ const DNSVariable = "DHT_DNS"
 const resolvConf = "/etc/resolv.conf"
 
 // UseDNS makes this process use the DNS server given with --dns. Without that flag, it uses the server of Termux, the
-// terminal app for Android, if the system configures none. It replaces [net.DefaultResolver], because the NATS client
-// and server accept no other resolver. It must therefore be called before any lookup starts.
+// terminal app for Android, if Go has no other. It replaces [net.DefaultResolver], because the NATS client and server
+// accept no other resolver. It must therefore be called before any lookup starts.
 func (g *Flags) UseDNS() {
 	server, err := dnsServer(g.DNS)
 	if err != nil {
 		server = termuxDNS(os.ReadFile, os.Getenv("PREFIX"))
-		if server == "" {
+		if server == "" || hasSystemResolver {
 			return
 		}
 	}
@@ -71,7 +71,8 @@ func termuxDNS(read func(path string) ([]byte, error), prefix string) string {
 
 // NoDNS reports whether neither --dns nor the system configures a DNS server.
 func (g *Flags) NoDNS() bool {
-	if runtime.GOOS == "windows" || runtime.GOOS == "darwin" { // Go uses the system resolver there
+	// Go uses the system's resolver on these.
+	if runtime.GOOS == "windows" || runtime.GOOS == "darwin" || (runtime.GOOS == "android" && hasSystemResolver) {
 		return false
 	}
 	_, err := os.Stat(resolvConf)
