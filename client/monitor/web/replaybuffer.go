@@ -95,8 +95,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 
 	// The report of a loss precedes the replayed events.
 	if lost > 0 {
-		// Owns(nil) is false for a user who is limited to some keys.
-		if !v.user.Owns(nil) {
+		if !v.user.OwnsAll() {
 			lost = 1 // do not reveal the activity of other users
 		}
 		v.replay(h, lostFrame(lost, "events sent while the stream was disconnected are no longer available"))
