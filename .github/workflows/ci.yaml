@@ -17,7 +17,7 @@ jobs:
   linux:
     name: ${{ matrix.parts }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 60
     strategy:
       fail-fast: false
       matrix:
