@@ -57,6 +57,7 @@ func TestScripts(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exits":       exits,
 			"ready":       ready,
+			"up":          up,
 			"waitgone":    waitGone,
 			"waitoffline": waitOffline,
 			"waitport":    waitPort,
@@ -193,11 +194,26 @@ func ready(ts *testscript.TestScript, _ bool, names []string) {
 	}
 }
 
+// up NODE… waits until commands reach these nodes, which need not be ready. A node's log does not show that, because
+// the NATS server of a command may not know the node's subscriptions yet.
+func up(ts *testscript.TestScript, _ bool, names []string) {
+	if !eventually(func() bool {
+		_ = ts.Exec("dht", "status", "--json", "--timeout", "500ms")
+		return areUp(ts.ReadFile("stdout"), names...)
+	}) {
+		ts.Fatalf("%v did not come up: %s", names, ts.ReadFile("stdout"))
+	}
+}
+
+func areUp(status string, names ...string) bool {
+	isMissing := func(name string) bool { return !strings.Contains(status, fmt.Sprintf(`{"name":%q,"up":true`, name)) }
+	return !slices.ContainsFunc(names, isMissing)
+}
+
 // areReady reports whether the JSON of dht status has exactly these nodes up, and all of them ready.
 func areReady(status string, names ...string) bool {
-	isMissing := func(name string) bool { return !strings.Contains(status, fmt.Sprintf(`{"name":%q,"up":true`, name)) }
 	return strings.Count(status, `"up":true`) == len(names) && !strings.Contains(status, `"unready":`) &&
-		!slices.ContainsFunc(names, isMissing)
+		areUp(status, names...)
 }
 
 // waitport PORT… waits until each port accepts connections.

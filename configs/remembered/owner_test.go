@@ -2,6 +2,7 @@ package remembered_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -33,7 +34,8 @@ func TestCheckIdentity_NamesTheOwner(t *testing.T) {
 
 	for id, want := range map[string]string{"first": first, "joined": joined, "unknown": "run: mv "} {
 		err := remembered.CheckIdentity(c, filepath.Dir(create(t.TempDir(), id)))
-		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "mv ") != (id == "unknown") {
+		advice := fmt.Sprint(err)
+		if !strings.Contains(advice, want) || strings.Contains(advice, "mv ") != (id == "unknown") {
 			t.Errorf("%s: got %v, want %s", id, err, want)
 		}
 	}

@@ -102,7 +102,8 @@ func TestRecordRules_AfterLostNodes(t *testing.T) {
 
 func TestRecordRemoval(t *testing.T) {
 	table := func(name, rule string, port int) string {
-		const format = "\n[[node]]\nname = %q\n# a note\nrule = %q\nbus = \"127.0.0.1:%d\"\nroute = \"127.0.0.1:1%[3]d\"\n"
+		const format = "\n[[node]]\nname = %q\n# a note\nrule = %q\n" +
+			"bus = \"127.0.0.1:%d\"\nroute = \"127.0.0.1:1%[3]d\"\n"
 		return fmt.Sprintf(format, name, rule, port)
 	}
 	const head = "name = \"home\"\nepoch = 1\ncopies = 3\ntls = \"tls\"\n"

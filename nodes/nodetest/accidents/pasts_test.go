@@ -99,7 +99,9 @@ var nextClusters = map[string]func(m *machine, run func(args ...string) *process
 	},
 	"join": func(m *machine, run func(...string) *process) string {
 		join := run("join", otherCluster(m.t, "new").token(m, "new", "--yes"))
-		needs.Until(m.t, "the node is ready", func() bool { return join.hasExited() || readyLine.MatchString(join.output()) })
+		needs.Until(m.t, "the node is ready", func() bool {
+			return join.hasExited() || readyLine.MatchString(join.output())
+		})
 		return join.output()
 	},
 }
