@@ -59,7 +59,7 @@ func LoadUsers(path string) (list []access.Account, err error) {
 func (u user) check() error {
 	switch {
 	case placement.CheckName("user", u.Name) != nil:
-		return errors.New("has an invalid name: use a-z, 0-9 and -")
+		return errors.New("has an invalid name: use 1 to 63 of a-z, 0-9 and -")
 	case !slices.Contains(access.Roles(), access.Role(u.Role)):
 		return fmt.Errorf("has the role %q: write %s", u.Role, RoleNames())
 	case slices.Contains(u.Keys, ""), u.Keys != nil && len(u.Keys) == 0:

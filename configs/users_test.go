@@ -61,7 +61,7 @@ func TestLoadUsers_Refuses(t *testing.T) {
 	const alice = "[[user]]\nname = \"a\"\nrole = "
 	for text, want := range map[string]string{
 		`name = "a"`: `unknown key "name"`,
-		"[[user]]\nname = \"A\"\nrole = \"reader\"\npassword = \"" + hash + "\"": `user "A" has an invalid name`,
+		"[[user]]\nname = \"A\"\nrole = \"reader\"\npassword = \"" + hash + "\"": `invalid name: use 1 to 63`,
 		alice + "\"root\"\nnkey = \"U\"":                                         "write reader, writer, monitor",
 		alice + "\"reader\"":                                                     "neither a password nor an nkey",
 		alice + "\"reader\"\npassword = \"secret\"":                              "not hashed",

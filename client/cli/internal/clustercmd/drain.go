@@ -30,16 +30,16 @@ func Drain(a *app.App) *cobra.Command {
 		ValidArgsFunction: a.CompleteNode,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if args[0] == "" { // as from an unset variable
-				return fmt.Errorf("%wthe name of the node is empty", app.ErrUsage)
+				return app.Usagef("the name of the node is empty")
 			}
 			if cmd.Flags().Changed("copies") && copies < 1 {
-				return fmt.Errorf("%w--copies must be at least 1", app.ErrUsage)
+				return app.Usagef("--copies must be at least 1")
 			}
 			if o.rules, err = parseRuleChanges(rules); err != nil {
 				return err
 			}
 			if _, named := o.rules[args[0]]; named {
-				return fmt.Errorf("%w--rule names %s, which leaves: name a node that stays", app.ErrUsage, args[0])
+				return app.Usagef("--rule names %s, which leaves: name a node that stays", args[0])
 			}
 
 			o.removal = &removal{node: args[0], copies: events.Copies(copies), rules: o.rules}
