@@ -28,7 +28,8 @@ const (
 // countingBus counts the keys of a client's gets.
 type countingBus struct {
 	*inProcess
-	isOlder bool // the nodes ignore the request for values in a listing
+	isOlder bool          // the nodes ignore the request for values in a listing
+	delay   time.Duration // of each page
 	fetched atomic.Int32
 }
 
@@ -36,6 +37,9 @@ func (b *countingBus) Ask(ctx context.Context, to string, m client.Message, take
 	text := m.Text()
 	if reqs, _ := events.DecodeRequestsOf(m.Op, text); m.Op == events.OpGet {
 		b.fetched.Add(int32(len(reqs)))
+	}
+	if m.Op == events.OpKeys {
+		time.Sleep(b.delay)
 	}
 	if b.isOlder {
 		m.Text = func() []byte { return bytes.Replace(text, []byte(`"x-inline"`), []byte(`"x-unknown"`), 1) }
@@ -115,7 +119,7 @@ func TestClient_DumpTakesValuesFromTheListing(t *testing.T) {
 					storeOn(t, c, r, c.Map.Names(c.Map.Owners(key, nil))...)
 				}
 
-				got, fetched, err := dumpCounting(t, c, false)
+				got, fetched, err := dumpCounting(t, c, new(countingBus))
 				if len(got) != tt.want || !errors.Is(err, tt.err) || fetched > listedKeys/2 {
 					t.Errorf("got %d items and %v after %d gets", len(got), err, fetched)
 				}
@@ -123,7 +127,7 @@ func TestClient_DumpTakesValuesFromTheListing(t *testing.T) {
 					t.Error("the keys of one node are not sorted")
 				}
 
-				want, fetched, err := dumpCounting(t, c, true)
+				want, fetched, err := dumpCounting(t, c, &countingBus{isOlder: true})
 				if !reflect.DeepEqual(got, want) || !errors.Is(err, tt.err) || fetched < tt.want {
 					t.Errorf("older nodes give %d other items and %v after %d gets", len(want), err, fetched)
 				}
@@ -132,8 +136,8 @@ func TestClient_DumpTakesValuesFromTheListing(t *testing.T) {
 	}
 }
 
-func dumpCounting(t *testing.T, c *nodetest.Cluster, isOlder bool) (items []client.Item, fetched int, failed error) {
-	bus := &countingBus{inProcess: &inProcess{Cluster: c}, isOlder: isOlder}
+func dumpCounting(t *testing.T, c *nodetest.Cluster, bus *countingBus) (items []client.Item, gets int, failed error) {
+	bus.inProcess = &inProcess{Cluster: c}
 	for item, err := range newClient(t, bus, client.Options{}).Dump(t.Context(), "", nil) {
 		failed = errors.Join(failed, err)
 		if err == nil {
@@ -156,8 +160,26 @@ func TestClient_DumpFetchesWhileKeysMove(t *testing.T) {
 		storeOn(t, c, events.Record{Key: []byte("l"), Value: []byte("v"), Version: clock.Next()}, "linux")
 		c.Change(nodetest.Swapped(2))
 
-		if got, fetched, _ := dumpCounting(t, c, false); len(got) < listedKeys || fetched < listedKeys {
+		if got, fetched, _ := dumpCounting(t, c, new(countingBus)); len(got) < listedKeys || fetched < listedKeys {
 			t.Errorf("got %d items after %d gets, want a get for each", len(got), fetched)
+		}
+	})
+}
+
+// On a slow link, a page with values might not arrive within the timeout.
+func TestClient_DumpFetchesOnASlowLink(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+		clock := events.NewClock(c.Now)
+		for i := range listedKeys {
+			key := fmt.Appendf(nil, "l%04d", i)
+			storeOn(t, c, events.Record{Key: key, Value: key, Version: clock.Next()}, "linux")
+		}
+
+		got, fetched, err := dumpCounting(t, c, &countingBus{delay: client.DefaultTimeout / 4})
+		if len(got) != listedKeys || fetched != listedKeys || err != nil {
+			t.Errorf("got %d items and %v after %d gets, want a get for each", len(got), err, fetched)
 		}
 	})
 }
