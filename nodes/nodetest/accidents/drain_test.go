@@ -174,6 +174,12 @@ func (h *household) endFault() {
 		if !m.isRunning() {
 			h.launch(m, m.dataFlag(false))
 		}
+
+		// A node that has stored records while its disk was away asks its owner to choose a directory.
+		if !m.isRunning() && strings.Contains(m.node().output(), "--data "+m.dataDir()) {
+			h.t.Logf("%s starts with --data, as advised", m.name)
+			h.launch(m, m.dataFlag(true))
+		}
 	}
 }
 
