@@ -336,6 +336,29 @@ func TestStatus_WaitsForANodeThatDoesNotServe(t *testing.T) {
 	}
 }
 
+// A client learns of a new member from the answers of the old ones, which may all arrive before that member's.
+func TestStatus_WaitsForANodeThatHasJoined(t *testing.T) {
+	onDistant(t, 1, func(t *testing.T, bus *distant, _ string) {
+		cl := connectTo(t, bus, client.Options{NoBeats: true})
+		joined := example(2, 1)
+		joined.Nodes = slices.Insert(joined.Nodes, 0, events.Member{Name: "tablet", Rule: "sha256 % 4 == 0"})
+		bus.set(func() {
+			bus.m = mapOf(t, joined)
+			bus.trips["tablet"] = farTrip
+		})
+
+		list, err := cl.Status(t.Context())
+		if err != nil || len(list) != 4 {
+			t.Fatalf("Status returns %d nodes, %v; want 4", len(list), err)
+		}
+		for _, n := range list {
+			if !n.Up {
+				t.Errorf("%s counts as down, although it answers", n.Name)
+			}
+		}
+	})
+}
+
 // A load repeats puts that fail for a transient reason. A later item waits until no abandoned put can undo it.
 func TestLoad_RepeatsTransientFailures(t *testing.T) {
 	onDistant(t, 3, func(t *testing.T, bus *distant, _ string) {
