@@ -63,11 +63,13 @@ its access until you run dht revoke.
 The command shows what else must change, and asks. If too few nodes remain, it
 proposes fewer copies. If no rule would claim some keys, it proposes the rule
 "otherwise" for another node. If dht invite has added the node to your cluster
-file, it is removed from there too.
+file, it is removed from there too. Otherwise remove it yourself, or the next
+dht apply would add it again.
 
-With --yes, it changes the copies and rules only as --copies and --rule say, and
-edits the cluster file only with one of those flags. If too few nodes remain for
-the copies, a node whose rule is "nothing" or ends in "only" then gets all keys.
+In a script or with --yes, the command changes the copies and rules only as
+--copies and --rule say, and edits the cluster file only with one of those
+flags. If too few nodes remain for the copies, a node whose rule is "nothing" or
+ends in "only" then gets all keys.
 
 A node that is down can be removed as well. If it may hold the only copy of
 some keys, you must pass --lose-keys.
