@@ -347,9 +347,10 @@ func TestStatus_WaitsForANodeThatHasJoined(t *testing.T) {
 			bus.trips["tablet"] = farTrip
 		})
 
+		start := time.Now()
 		list, err := cl.Status(t.Context())
-		if err != nil || len(list) != 4 {
-			t.Fatalf("Status returns %d nodes, %v; want 4", len(list), err)
+		if took := time.Since(start); err != nil || len(list) != 4 || took != farTrip {
+			t.Fatalf("Status returns %d nodes after %v, %v; want 4 after %v", len(list), took, err, farTrip)
 		}
 		for _, n := range list {
 			if !n.Up {
