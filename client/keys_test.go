@@ -37,12 +37,14 @@ func TestClient_List(t *testing.T) {
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
-	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second })
+	writer := c.client()
+	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second }) // its listings wait for nodes that are down
+	c.awaitReady(writer)
 	c.awaitReady(cl)
 	var want []string
 	for i := range 9 {
 		want = append(want, fmt.Sprint("k", i))
-		c.put(cl, want[i], "v", client.Level(events.LevelAll))
+		c.put(writer, want[i], "v", client.Level(events.LevelAll))
 	}
 	check := func(down string, fails bool) {
 		t.Helper()
@@ -67,7 +69,7 @@ func TestClient_List(t *testing.T) {
 	check("no node", false)
 	c.kill("mac")
 	check("mac", false)
-	if _, err := cl.Delete(t.Context(), []byte("k4")); err != nil {
+	if _, err := writer.Delete(t.Context(), []byte("k4")); err != nil {
 		t.Fatal(err)
 	}
 	want = slices.DeleteFunc(want, func(key string) bool { return key == "k4" })

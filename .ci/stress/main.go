@@ -134,6 +134,11 @@ func runOnce(o options, b binary, stalled bool) run {
 	if stalled {
 		stall, _ := filepath.Abs(".ci/stall") // if that fails, so does the run
 		args = append([]string{stall}, args...)
+		// A stalled process runs for a seventh of the time. If eight long tests share that, their nodes cannot answer
+		// within the default timeout of a write; see needs.Overlap.
+		if !o.short {
+			args = append(args, "-test.parallel=3")
+		}
 	}
 
 	cmd := exec.Command(args[0], args[1:]...)
