@@ -18,9 +18,10 @@ type Link struct {
 	perSecond int // bytes; 0 is unlimited
 	listener  net.Listener
 
-	mu    sync.Mutex // guards what follows
-	conns []net.Conn
-	cut   int // how many of conns, from the first, drop their data
+	mu     sync.Mutex // guards what follows
+	conns  []net.Conn
+	cut    int       // how many of conns, from the first, drop their data
+	resume time.Time // when a pause ends
 }
 
 // Open opens a link that lasts as long as the test.
@@ -67,6 +68,13 @@ func (l *Link) Freeze() {
 	l.cut = math.MaxInt
 }
 
+// Pause holds back all data for d, and then delivers it.
+func (l *Link) Pause(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.resume = time.Now().Add(d)
+}
+
 func (l *Link) accept(carriers *sync.WaitGroup) {
 	for {
 		near, err := l.listener.Accept()
@@ -103,13 +111,14 @@ func (l *Link) carry(n int, to, from net.Conn, perSecond int) {
 		begun := time.Now()
 
 		l.mu.Lock()
-		cut := n <= l.cut
+		cut, resume := n <= l.cut, l.resume
 		l.mu.Unlock()
 		if cut {
 			_, _ = io.Copy(io.Discard, from)
 			return
 		}
 
+		time.Sleep(time.Until(resume))
 		if err == nil {
 			_, err = to.Write(part[:size])
 		}

@@ -25,7 +25,12 @@ func startSlowServer(t *testing.T, login time.Duration) (addr string) {
 		t.Skip("outlasts a default timeout")
 	}
 	t.Parallel()
+	return startServer(t, login)
+}
 
+// startServer starts a NATS server that takes the given time for each login.
+func startServer(t *testing.T, login time.Duration) (addr string) {
+	t.Helper()
 	s, err := server.NewServer(&server.Options{Host: "127.0.0.1", Port: server.RANDOM_PORT, NoSigs: true,
 		CustomClientAuthentication: slowLogin(login), AuthTimeout: needs.Patience.Seconds()})
 	if err != nil {
