@@ -12,6 +12,7 @@ import (
 
 	"dht/configs"
 	"dht/configs/remembered"
+	"dht/events/util/shellword"
 )
 
 // The directory of a cluster whose file can be found may be in use, and must not be moved.
@@ -38,5 +39,16 @@ func TestCheckIdentity_NamesTheOwner(t *testing.T) {
 		if !strings.Contains(advice, want) || strings.Contains(advice, "mv ") != (id == "unknown") {
 			t.Errorf("%s: got %v, want %s", id, err, want)
 		}
+	}
+
+	// dht join has set the node's data aside, and has taken its place.
+	dir := filepath.Join(t.TempDir(), "pi")
+	for suffix, id := range map[string]string{"": "joined", ".older-1": "new", ".older-2": "new", ".older-3": "first",
+		"pe": "new"} {
+		create(dir+suffix, id)
+	}
+	want := "--data " + shellword.Path(dir+".older-2") + ";"
+	if err := remembered.CheckIdentity(c, dir); !strings.Contains(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want %s", err, want)
 	}
 }
