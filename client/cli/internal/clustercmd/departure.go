@@ -35,6 +35,10 @@ func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, o changeO
 
 	for {
 		if err := showProgress(ctx, a, c, d.applied.Epoch()); err != nil {
+			if ctx.Err() != nil && o.removal != nil {
+				a.Notef("To see when %s has left, and what remains to be done, run: %s", o.removal.node,
+					a.CommandLine("dht drain "+o.removal.node))
+			}
 			return err
 		}
 		after, err := c.Status(ctx)
