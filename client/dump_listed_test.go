@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"slices"
 	"sync/atomic"
@@ -182,4 +183,83 @@ func TestClient_DumpFetchesOnASlowLink(t *testing.T) {
 			t.Errorf("got %d items and %v after %d gets, want a get for each", len(got), err, fetched)
 		}
 	})
+}
+
+// tightBus refuses as too large what its functions select. They get the number of gets in the message.
+type tightBus struct {
+	*inProcess
+	refusesMessage func(gets int) bool
+	refusesValue   func(gets int, key string) bool
+}
+
+func (b tightBus) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+	if m.Op != events.OpGet {
+		return b.inProcess.Ask(ctx, to, m, take)
+	}
+	reqs, _ := events.DecodeRequestsOf(m.Op, m.Text())
+	if b.refusesMessage != nil && b.refusesMessage(len(reqs)) {
+		return 0, events.ErrTooLarge
+	}
+
+	return b.inProcess.Ask(ctx, to, m, func(reply []byte) bool {
+		answers, err := events.DecodeAnswers(reply)
+		for i, a := range answers {
+			if b.refusesValue != nil && b.refusesValue(len(reqs), string(reqs[i].Key)) {
+				answers[i] = events.Answer{
+					Node: a.Node, Status: events.StatusError, Owner: a.Owner, Code: events.ErrTooLarge, Map: a.Map,
+				}
+			}
+		}
+		return err == nil && take(events.AppendAnswers(nil, answers...))
+	})
+}
+
+// A batch that is split has both values that came with the listing and long ones. Each must stay with its key.
+func TestClient_DumpSplitsABatch(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		bus tightBus
+		err error // instead of lateKey
+	}{
+		"message too large": {tightBus{refusesMessage: func(gets int) bool { return gets > 1 }}, nil},
+		"value too large beside others": {
+			tightBus{refusesValue: func(gets int, key string) bool { return gets > 1 && key == lateKey }}, nil,
+		},
+		"value too large alone": {
+			tightBus{refusesValue: func(_ int, key string) bool { return key == lateKey }}, events.ErrTooLarge,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+				clock := events.NewClock(c.Now)
+				want := make(map[string]string)
+				for i := range listedKeys {
+					key := fmt.Appendf(nil, "l%04d", i)
+					r := events.Record{Key: key, Value: key, Version: clock.Next()}
+					if i%10 == 0 {
+						r.Value = append(make([]byte, events.MaxInline), key...)
+					}
+					storeOn(t, c, r, "linux")
+					want[string(key)] = string(r.Value)
+				}
+				if tt.err != nil {
+					delete(want, lateKey)
+				}
+
+				tt.bus.inProcess = &inProcess{Cluster: c}
+				got := make(map[string]string)
+				var failed error
+				for item, err := range newClient(t, tt.bus, client.Options{}).Dump(t.Context(), "", nil) {
+					failed = errors.Join(failed, err)
+					if err == nil {
+						got[string(item.Key)] = string(item.Value)
+					}
+				}
+				if !maps.Equal(got, want) || !errors.Is(failed, tt.err) {
+					t.Errorf("got %d keys and %v, want %d with their values and %v", len(got), failed, len(want), tt.err)
+				}
+			})
+		})
+	}
 }

@@ -64,6 +64,33 @@ func TestRecord(t *testing.T) {
 	}
 }
 
+// A node that joins again would otherwise start in another directory, without its keys.
+func TestRecord_KeepsTheDataDirectory(t *testing.T) {
+	hosts := []setup.Host{{Node: "linux", Address: "192.0.2.1"}, {Node: "mac", Address: "192.0.2.2"}}
+	text := string(setup.ClusterFile("home", 1, hosts))
+	text = strings.Replace(text, "\n[[node]]\n", "\n[[node]]\ndata = 'disk'\n", 1)
+	c, err := setup.Create(t.TempDir(), []byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	live, err := c.Map()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	joined := setup.NewNode(hosts[0], c.Nodes[0].Rule, 0)
+	if err := setup.Record(c.File, joined, []byte("certificate"), live); err != nil {
+		t.Fatal(err)
+	}
+
+	if c, err = configs.Load(c.File); err != nil {
+		t.Fatal(err)
+	}
+	if got := c.Nodes[0]; got.Name != "linux" || got.Data != "disk" {
+		t.Errorf("the first node is %s with the directory %q, want linux with disk", got.Name, got.Data)
+	}
+}
+
 // The map lists each node that it has given up, but nobody writes those into a file.
 func TestRecordRules_AfterLostNodes(t *testing.T) {
 	c, err := setup.Create(t.TempDir(), setup.ClusterFile("home", 1,
