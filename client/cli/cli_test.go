@@ -106,6 +106,7 @@ func setup(t *testing.T, env *testscript.Env) error {
 	env.Setenv("XDG_DATA_HOME", filepath.Join(env.WorkDir, "data"))
 	env.Setenv("MANY", strconv.Itoa(needs.Many(10_000)))
 	env.Setenv("HOME", env.WorkDir)
+	env.Vars = append(env.Vars, needs.MutantVariables()...)
 	env.Values[testKey{}] = env.T()
 	env.Setenv("GORACE", "atexit_sleep_ms=0") // otherwise every race-built process ends a second late
 	return os.WriteFile(filepath.Join(env.WorkDir, "three.toml"), []byte(text), 0o600)

@@ -106,13 +106,13 @@ func executable(t *testing.T) string {
 
 // environment returns the variables with which the test binary acts as dht; see [startProcess].
 func environment(home string, port int) []string {
-	return []string{
-		"HOME=" + home,
-		"XDG_CONFIG_HOME=" + home + "/.config", // macOS has other defaults
-		"XDG_DATA_HOME=" + home + "/.local/share",
+	return append(needs.MutantVariables(),
+		"HOME="+home,
+		"XDG_CONFIG_HOME="+home+"/.config", // macOS has other defaults
+		"XDG_DATA_HOME="+home+"/.local/share",
 		"GORACE=atexit_sleep_ms=0", // otherwise every race-built process ends a second late
-		portVariable + "=" + strconv.Itoa(port),
-	}
+		portVariable+"="+strconv.Itoa(port),
+	)
 }
 
 func (p *process) Write(b []byte) (int, error) {

@@ -34,3 +34,9 @@ func isUserSetting(name string) bool {
 	return strings.HasPrefix(name, "NATS_") || strings.HasPrefix(name, "DHT_LOG") ||
 		name == "DHT_DNS" || name == "DHT_INSECURE"
 }
+
+// MutantVariables returns the variables with which .ci/mutate selects and traces its mutants. A test that starts dht
+// with an environment of its own adds them. Otherwise that process would run no mutant.
+func MutantVariables() []string {
+	return []string{"MUTANT=" + os.Getenv("MUTANT"), "MUTANT_TRACE=" + os.Getenv("MUTANT_TRACE")}
+}
