@@ -232,6 +232,26 @@ func TestDrain_WrongNode(t *testing.T) {
 	c.first.dht("put", "k", "v").succeed()
 }
 
+// The unclaimed keys would move to a node that is down, and be unavailable.
+func TestDrain_HeirIsDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newJoined(t, 1, [3]string{"md5 % 2 == 0", "sha1 % 3 == 0", "otherwise"})
+	c.second.stopNode(syscall.SIGKILL)
+	before := c.file()
+
+	drain := c.first.atTerminal("y", "drain", c.leaving.name)
+	drain.wait()
+	output := strings.Join(strings.Fields(drain.output()), " ")
+	isExplained := strings.Contains(output, "could take the unclaimed keys, but it does not serve") &&
+		strings.Contains(output, "--rule "+c.second.name+"=otherwise")
+	if drain.cmd.ProcessState.Success() || strings.Contains(output, question) || !isExplained || c.file() != before {
+		t.Errorf("want no question, an unchanged file, and a refusal with the complete command:\n%s", drain.output())
+	}
+}
+
 // injectIntoSyncs makes the syncs of a node fail or hang. fault is as for the option inject of strace.
 func injectIntoSyncs(node *process, fault string) {
 	t := node.t
