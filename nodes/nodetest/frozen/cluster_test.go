@@ -14,6 +14,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"dht/client/cli"
 	"dht/nodes/invite"
@@ -46,6 +47,13 @@ func thaw(t *testing.T, archive string) *cluster {
 	needs.PrintLogFiles(t)
 	c := &cluster{relocation: newRelocation(t), nodes: map[string]*exec.Cmd{}}
 	c.extract(archive)
+
+	// Under an earlier clock, expired keys would be alive, and the history would lie in the future.
+	dump, err := os.Stat(filepath.Join(c.root, "want", "dump.jsonl"))
+	check(t, err)
+	if time.Now().Before(dump.ModTime()) {
+		needs.Missing(t, "this machine's clock is behind the archive's date,", dump.ModTime())
+	}
 	return c
 }
 
@@ -86,8 +94,7 @@ func (c *cluster) command(ctx context.Context, machine string, args ...string) *
 		"GORACE=atexit_sleep_ms=0 halt_on_error=1", // otherwise every race-built process ends a second late
 	)
 
-	// Without a cluster file, dht would use the example, whose ports belong to no test. So a machine that has no default
-	// names the file, which is where the manuals of the first releases put it.
+	// The first releases had no default cluster file. Their users named this one.
 	if _, err := os.Lstat(filepath.Join(home, ".config/dht/cluster.toml")); err != nil {
 		cmd.Env = append(cmd.Env, "DHT_CONFIG=dht/cluster.toml")
 	}

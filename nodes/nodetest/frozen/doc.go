@@ -6,7 +6,7 @@
 //
 // The cluster has the nodes linux, mac and pi, and a client on the machine desktop. pi was stopped, a change from two
 // copies to three was begun, and the other nodes were killed amid transactions. An archive lacks what its release
-// could not do.
+// could not do. The script drives only the latest release; its history has the steps for the earlier ones.
 //
 // The directory want in an archive has what the release itself reported, so that an archive never needs to change:
 //
