@@ -253,7 +253,7 @@ type busAnswer struct {
 // handleReply delivers the answers in reply, and reports whether all requests have been answered.
 func (m *busMessage) handleReply(reply []byte) (enough bool) {
 	var buffer [64]busAnswer // avoids an allocation for small batches
-	list, refused := splitReply(buffer[:0], m.queue.op, reply)
+	list, refused := splitReply(buffer[:0], m.conn.node, m.queue.op, reply)
 
 	b := m.conn
 	b.mu.Lock()
@@ -287,13 +287,14 @@ func (m *busMessage) handleReply(reply []byte) (enough bool) {
 	return enough
 }
 
-// splitReply appends the entries of reply to list. It returns nil if reply is not from a node. refused reports that
-// the only entry is a refusal.
-func splitReply(list []busAnswer, op events.Op, reply []byte) (_ []busAnswer, refused bool) {
+// splitReply appends the entries of reply to list. It returns nil if reply is not from the named node. refused
+// reports that the only entry is a refusal.
+func splitReply(list []busAnswer, node string, op events.Op, reply []byte) (_ []busAnswer, refused bool) {
 	var a events.Answer
 	for len(reply) > 0 {
 		rest, err := events.NextAnswer(reply, &a)
-		if err != nil || len(list) == events.MaxEntries || !isAnswerTo(op, &a) {
+		isValid := err == nil && isAnswerTo(op, &a) && isOutcomeFrom(node, &a)
+		if !isValid || len(list) == events.MaxEntries {
 			return nil, false
 		}
 

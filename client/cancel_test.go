@@ -130,7 +130,7 @@ func TestClient_CancelledDuringRequest(t *testing.T) {
 		cause := errors.New("the user went home")
 		for _, op := range []events.Op{events.OpPut, events.OpDelete, events.OpGet, events.OpKeys} {
 			p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-			fill(t, newClient(t, p, client.Options{}))
+			fill(t, newBroadcaster(t, p, client.Options{}))
 			p.silent = "linux"
 			ctx, cancel := context.WithCancelCause(t.Context())
 			p.forge = func(sentOp events.Op, _ string) []string {
@@ -139,7 +139,7 @@ func TestClient_CancelledDuringRequest(t *testing.T) {
 				}
 				return nil
 			}
-			cl := newClient(t, p, client.Options{Timeout: time.Minute})
+			cl := newBroadcaster(t, p, client.Options{Timeout: time.Minute})
 			if _, err := cl.Map(ctx); err != nil {
 				t.Fatal(err)
 			}
@@ -182,7 +182,7 @@ func TestClient_CancelledDuringRequest(t *testing.T) {
 func TestClient_DeadlineOfTheCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
-		cl := newClient(t, p, client.Options{Timeout: time.Minute})
+		cl := newBroadcaster(t, p, client.Options{Timeout: time.Minute})
 		for code, request := range map[events.Code]func(context.Context) error{
 			events.ErrOwnerOffline: func(ctx context.Context) error { _, err := cl.Get(ctx, []byte("l1")); return err },
 			events.ErrUnknown:      func(ctx context.Context) error { _, err := cl.Put(ctx, []byte("l1"), nil); return err },

@@ -29,9 +29,9 @@ const (
 // countingBus counts the keys of a client's gets.
 type countingBus struct {
 	*inProcess
-	isOlder bool          // the nodes ignore the request for values in a listing
-	delay   time.Duration // of each page
-	fetched atomic.Int32
+	noValues bool          // listings have no values, so that a dump fetches each
+	delay    time.Duration // of each page
+	fetched  atomic.Int32
 }
 
 func (b *countingBus) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
@@ -42,7 +42,7 @@ func (b *countingBus) Ask(ctx context.Context, to string, m client.Message, take
 	if m.Op == events.OpKeys {
 		time.Sleep(b.delay)
 	}
-	if b.isOlder {
+	if b.noValues {
 		m.Text = func() []byte { return bytes.Replace(text, []byte(`"x-inline"`), []byte(`"x-unknown"`), 1) }
 	}
 	return b.inProcess.Ask(ctx, to, m, take)
@@ -128,9 +128,9 @@ func TestClient_DumpTakesValuesFromTheListing(t *testing.T) {
 					t.Error("the keys of one node are not sorted")
 				}
 
-				want, fetched, err := dumpCounting(t, c, &countingBus{isOlder: true})
+				want, fetched, err := dumpCounting(t, c, &countingBus{noValues: true})
 				if !reflect.DeepEqual(got, want) || !errors.Is(err, tt.err) || fetched < tt.want {
-					t.Errorf("older nodes give %d other items and %v after %d gets", len(want), err, fetched)
+					t.Errorf("listings without values give %d other items and %v after %d gets", len(want), err, fetched)
 				}
 			})
 		})
@@ -139,7 +139,7 @@ func TestClient_DumpTakesValuesFromTheListing(t *testing.T) {
 
 func dumpCounting(t *testing.T, c *nodetest.Cluster, bus *countingBus) (items []client.Item, gets int, failed error) {
 	bus.inProcess = &inProcess{Cluster: c}
-	for item, err := range newClient(t, bus, client.Options{}).Dump(t.Context(), "", nil) {
+	for item, err := range newBroadcaster(t, bus, client.Options{}).Dump(t.Context(), "", nil) {
 		failed = errors.Join(failed, err)
 		if err == nil {
 			items = append(items, item)
@@ -250,7 +250,7 @@ func TestClient_DumpSplitsABatch(t *testing.T) {
 				tt.bus.inProcess = &inProcess{Cluster: c}
 				got := make(map[string]string)
 				var failed error
-				for item, err := range newClient(t, tt.bus, client.Options{}).Dump(t.Context(), "", nil) {
+				for item, err := range newBroadcaster(t, tt.bus, client.Options{}).Dump(t.Context(), "", nil) {
 					failed = errors.Join(failed, err)
 					if err == nil {
 						got[string(item.Key)] = string(item.Value)

@@ -152,7 +152,7 @@ func TestClient_DumpFetchesLittleAhead(t *testing.T) {
 	for keys, size := range map[int]int{3000: 1, 20: 200 << 10} {
 		synctest.Test(t, func(t *testing.T) {
 			bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-			cl := newClient(t, bus, client.Options{})
+			cl := newBroadcaster(t, bus, client.Options{})
 			for i := range keys {
 				if _, err := cl.Put(t.Context(), fmt.Append(nil, "l", i), make([]byte, size)); err != nil {
 					t.Fatal(err)
@@ -196,7 +196,7 @@ func dumpOf(t *testing.T, cl *client.Client, node string) (values map[string]str
 func TestClient_DumpHasEveryPage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
+		cl := newBroadcaster(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
 		all, ofLinux := map[string]string{"m1": "on mac"}, map[string]string{}
 		for i := range 1100 {
 			ofLinux[fmt.Sprint("l", i)] = fmt.Sprint(i)
@@ -239,7 +239,7 @@ func TestClient_DumpOfAKeyThatCannotBeFetched(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-			cl := newClient(t, bus, client.Options{})
+			cl := newBroadcaster(t, bus, client.Options{})
 			if _, err := cl.Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
 				t.Fatal(err)
 			}
@@ -264,7 +264,7 @@ func TestClient_DumpKeepsAValueThatMayBeOutdated(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "mac"}
-		cl := newClient(t, bus, client.Options{})
+		cl := newBroadcaster(t, bus, client.Options{})
 		if _, err := cl.Put(t.Context(), []byte("l1"), []byte("v")); err != nil {
 			t.Fatal(err)
 		}
@@ -297,14 +297,14 @@ func TestClient_DumpReportsAnOwnerThatIsDown(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), silent: "linux"}
-		cl := newClient(t, bus, client.Options{})
+		cl := newBroadcaster(t, bus, client.Options{})
 		for _, node := range []string{"", "linux"} {
 			if _, errs := dumpOf(t, cl, node); errs == nil {
 				t.Errorf("the dump of %q has no error", node)
 			}
 		}
 
-		closed := newClient(t, bus, client.Options{})
+		closed := newBroadcaster(t, bus, client.Options{})
 		closed.Close()
 		if _, errs := dumpOf(t, closed, ""); errs == nil {
 			t.Error("a dump that has reached no node has no error")

@@ -94,7 +94,7 @@ func TestClient_ListBesideRefillingNode(t *testing.T) {
 			}
 			return nil
 		}
-		cl := newClient(t, p, client.Options{Timeout: timeout})
+		cl := newBroadcaster(t, p, client.Options{Timeout: timeout})
 
 		for _, err := range cl.List(t.Context(), nil) {
 			t.Errorf("with two of three owners: %v", err)

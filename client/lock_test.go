@@ -57,7 +57,7 @@ func TestClient_Lock(t *testing.T) {
 func TestLock_UnlockAfterTheContextHasEnded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { // because Unlock tries for only two seconds
-		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
+		cl := newBroadcaster(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		expired, cancel := context.WithTimeout(t.Context(), 0)
@@ -86,7 +86,7 @@ func TestLock_UnlockAfterTheContextHasEnded(t *testing.T) {
 func TestLock_DoesNotOutlastItsHolder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cl := newClient(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
+		cl := newBroadcaster(t, &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}, client.Options{})
 		key, o := []byte("lock"), client.LockOptions{TTL: time.Hour, Wait: -1}
 		lock, err := cl.Lock(t.Context(), key, o)
 		if err != nil {

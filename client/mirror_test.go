@@ -475,7 +475,7 @@ func TestMirror_ComparisonFindsEachChangeOrFails(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-			cl, key := newClient(t, bus, client.Options{}), []byte("l1")
+			cl, key := newBroadcaster(t, bus, client.Options{}), []byte("l1")
 			m, compare := cl.NewIdleMirror()
 			_, errPut := cl.Put(t.Context(), key, []byte("old"))
 			errLoad := compare(t.Context())
@@ -508,7 +508,7 @@ func TestMirror_ComparisonFailsWithoutTheValueOfANewKey(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		bus := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-		cl := newClient(t, bus, client.Options{})
+		cl := newBroadcaster(t, bus, client.Options{})
 		_, compare := cl.NewIdleMirror()
 		_, errOld := cl.Put(t.Context(), []byte("l1"), []byte("old"))
 		errLoad := compare(t.Context())

@@ -148,7 +148,7 @@ func TestClient_ApplyOnce(t *testing.T) {
 func TestClient_StatusSendsOneRequest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &inProcess{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
-		cl := newClient(t, p, client.Options{})
+		cl := newBroadcaster(t, p, client.Options{})
 		status, err := cl.Status(t.Context())
 		if err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"dht/events"
 )
 
-// An external server may permit a user only events. The watch then falls back to them, as it does for older nodes.
+// An external server may permit a user only events. The watch then falls back to them.
 func TestClient_WatchByEventsAlone(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")

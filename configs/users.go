@@ -93,8 +93,7 @@ func RoleNames() string {
 	return prose.Join(names, "or")
 }
 
-// A users file has a revision; see [UsersRevision]. It is written as a comment, because older releases reject unknown
-// keys.
+// A users file has a revision; see [UsersRevision]. It is written as a comment.
 const (
 	revisionLine = "# revision %d"
 	revisionNote = " (nodes recognize an older copy of this file by this line)\n"

@@ -7,7 +7,7 @@ package events
 // either a different one, or an older copy of the same one, such as a restored backup.
 type Origin struct {
 	// ID is given to a store that is created empty. It is zero for a store that is known to be the right one, and for
-	// that of an earlier release.
+	// one that dates from before stores had IDs.
 	ID Version `json:"id,omitzero"`
 	// Missing is set if this store has replaced another. The versions up to it were in the other store.
 	Missing Version `json:"missing,omitzero"`

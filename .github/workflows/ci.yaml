@@ -36,7 +36,7 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 0 # tests build the earlier releases
+          fetch-depth: 0 # tests build the last release
       - uses: actions/setup-node@v6
         with:
           node-version: 24

@@ -43,7 +43,7 @@ func loginOf(m *nats.Msg, user *access.User) (l login) {
 //
 // A stream normally ends when the NATS server reports that the client's inbox has no subscriber. No such report comes
 // if the client was in another NATS account, or if it has stopped following but still uses the inbox. Unanswered
-// heartbeats do not prove that a client has left either: older clients never answer, and the cluster's users may not
+// heartbeats do not prove that a client has left either: a client need not answer, and the cluster's users may not
 // publish to inboxes.
 //
 // So an unanswered stream keeps running. It is ended only to make room for another stream with the same login.

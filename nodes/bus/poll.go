@@ -92,8 +92,8 @@ func (h *handshake) pollInterval(tries int) time.Duration {
 }
 
 // sendHeartbeat publishes the periodic heartbeat. A leaf's heartbeat has a reply subject, and the nodes that are not
-// leaves reply with their own heartbeats. Releases up to 0.2.0 never reply, so the leaf also queries each node that did
-// not reply to its previous heartbeat.
+// leaves reply with their own heartbeats. The leaf also queries each node that did not reply to its previous heartbeat,
+// because that may be a leaf that it has not met.
 func (h *handshake) sendHeartbeat() {
 	s := h.server
 	if !s.isLeaf() {

@@ -126,7 +126,7 @@ func (t *tally) compare(announced members.Published, now time.Time, timeout time
 func (p *publisherTally) attribute(skipped bool, byApp string, arrived uint64) (g gap, lost bool) {
 	counts := published.ParseCounts(byApp)
 	g = gap{noticed: p.noticed, apps: p.advance(counts, arrived)}
-	if skipped && counts == nil { // release 0.9.0 does not count by application
+	if skipped && counts == nil { // the counts are malformed, so any application may be concerned
 		g.apps = []published.App{published.AnyApp}
 	}
 	return g, skipped || len(g.apps) > 0

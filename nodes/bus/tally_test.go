@@ -79,7 +79,7 @@ func TestTally_NamesTheApplications(t *testing.T) {
 		{"the last messages may be on their way", false, 16, "a=8 b=6 c=2", ""},
 		{"they are lost", false, 16, "a=8 b=6 c=2", "[b c] 8"},
 		{"afterwards", true, 17, "a=9", ""},
-		{"a message of release 0.9.0", true, 18, "", ""},
+		{"a message without counts", true, 18, "", ""},
 		{"a gap in those", true, 20, "", "[*] 12"},
 		{"its heartbeat", false, 21, "", ""},
 		{"its last message is lost", false, 21, "", "[*] 13"},

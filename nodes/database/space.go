@@ -10,8 +10,8 @@ import (
 // own: database N is the keys that begin with "redis-app-NAME/N/", and its channels begin with "redis-app-NAME/". The
 // zero value is the whole store.
 //
-// A space is recognized by its prefix alone. So a user's account needs only an ordinary key prefix, and no new field
-// that older releases would reject or drop. Also, the database of a key can be told without looking at the users.
+// A space is recognized by its prefix alone. So a user's account needs only an ordinary key prefix, and the database
+// of a key can be told without looking at the users.
 type Space string
 
 const spacePrefix = "redis-app-"

@@ -400,7 +400,7 @@ func TestLearner_ConfirmsTheExpiryOfAMovingKey(t *testing.T) {
 	}
 }
 
-// An older node sends all keys with the prefix, even if one key was requested.
+// Plain events have all keys with the prefix, even if one key was requested.
 func TestFollower_ExactKey(t *testing.T) {
 	h, a, _, _ := newHarness(t, 1)
 	h.Exact = true

@@ -22,7 +22,7 @@ func TestOutdated(t *testing.T) {
 			c.RestoredUpTo, c.Newest, o.RestoredUpTo = c.Newest, at(15), o.Newest
 		}, true},
 		"both have written, and no peer knows": {func(c, o *events.Info) { c.Newest, o.Newest = at(15), at(25) }, false},
-		"an earlier release":                   {func(c, _ *events.Info) { c.Yields = false }, false},
+		"several copies":                       {func(c, _ *events.Info) { c.Yields = false }, false},
 		"another node":                         {func(c, _ *events.Info) { c.Node = "nas" }, false},
 		"an accepted new store":                {func(c, _ *events.Info) { c.Origin = at(1) }, false},
 		"a missing store":                      {func(c, _ *events.Info) { c.Origin, c.Unavailable = at(1), true }, true},
@@ -42,9 +42,9 @@ func TestOutdated(t *testing.T) {
 // A process does not exit for a rival that cannot take its place.
 func TestOutdated_RivalMustServe(t *testing.T) {
 	for name, change := range map[string]func(clone, rival *events.Info){
-		"another cluster":    func(_, r *events.Info) { r.Cluster.Name = "else" },
-		"an earlier release": func(_, r *events.Info) { r.Yields = false },
-		"it serves nothing":  func(_, r *events.Info) { r.Unavailable = true },
+		"another cluster":   func(_, r *events.Info) { r.Cluster.Name = "else" },
+		"several copies":    func(_, r *events.Info) { r.Yields = false },
+		"it serves nothing": func(_, r *events.Info) { r.Unavailable = true },
 		"it has an empty store too": func(c, r *events.Info) {
 			c.Unavailable = true
 			r.Origin, r.Newest = minute(1), events.Version{}

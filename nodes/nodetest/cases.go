@@ -66,7 +66,7 @@ func limits(p *probe) {
 	p.one("linux", events.OpPut, large, events.StatusError, events.ErrTooLarge)
 }
 
-// versions checks that the owner assigns a write's version, even if the sender supplies one as older releases do.
+// versions checks that the owner assigns a write's version, even if the sender supplies one.
 func versions(p *probe) {
 	var last events.Version
 	for _, off := range []time.Duration{time.Hour, 0, -time.Hour, 50 * 365 * 24 * time.Hour} {

@@ -1,6 +1,7 @@
 package redis_test
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"log/slog"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/nodetest"
@@ -83,7 +85,7 @@ func TestHandshake_ImpostorOnDeadNodesPort(t *testing.T) {
 			return []byte("-ERR unknown command 'DHT'\r\n")
 		},
 		"an echo": func(args [][]byte) []byte { return bulk(args[len(args)-1]) },
-		"an older node": func(args [][]byte) []byte {
+		"a server without HELLO": func(args [][]byte) []byte {
 			switch string(args[1]) {
 			case "HELLO":
 				return []byte("-ERR no operation \"hello\"\r\n")
@@ -165,6 +167,33 @@ func (l *logBuffer) count(words ...string) (n int) {
 	return n
 }
 
+// A node that learns over TCP that a member is too old sends it nothing, and stops serving.
+func TestHandshake_OldRelease(t *testing.T) {
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	info, err := events.EncodeInfo(c.Nodes["linux"].Info())
+	if err != nil {
+		t.Fatal(err)
+	}
+	info = bytes.Replace(info, []byte(`"lock_expiries":true,`), nil, 1)
+	addr := listen(t, "127.0.0.1:0", func(args [][]byte) []byte {
+		if string(args[1]) != "info" {
+			t.Errorf("the old node has received %q", args)
+		}
+		return bulk(info)
+	})
+	s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"], redistest.Options{Peers: map[string]string{"linux": addr}})
+	v := connect(t, s.Addr().String())
+
+	for _, command := range []string{"SET l1 v", "SET m1 v"} {
+		if got := v.do(command); !strings.Contains(got, "linux runs 0.12.0 or older") {
+			t.Errorf("%s: got %q, want an error that names linux", command, got)
+		}
+	}
+
+	c.Advance(time.Minute)
+	v.want("SET m1 v", "+OK\r\n")
+}
+
 // An answer is accepted only if it names the node that the request was sent to.
 func TestHandshake_AnotherNodesAnswer(t *testing.T) {
 	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
@@ -194,7 +223,7 @@ func TestHandshake_AnotherNodesAnswer(t *testing.T) {
 func TestHandshake_Admission(t *testing.T) {
 	s := cluster(t)
 	for message, want := range map[string]string{
-		`{"cluster":"three","node":"mac","to":"linux"}`:   "$",
+		`{"cluster":"three","node":"mac","to":"linux"}`:   "*2",
 		`{"cluster":"three","node":"mac","to":"android"}`: "-CONFIG ",
 		`{"cluster":"four","node":"mac","to":"linux"}`:    "-CONFIG ",
 		`{"cluster":"three","node":"linux","to":"linux"}`: "-NAMETAKEN ",
@@ -203,7 +232,11 @@ func TestHandshake_Admission(t *testing.T) {
 		if got := v.do(fmt.Sprintf("DHT HELLO '%s'", message)); !strings.Contains(got, `"node":"linux"`) {
 			t.Errorf("%s: got %q, want a reply from linux", message, got)
 		}
-		if got := v.do(`DHT put '{"key":"l1","value":"v"}'`); !strings.HasPrefix(got, want) {
+		put := `DHT put '{"key":"l1","value":"v"}'`
+		if isAdmitted := want[0] != '-'; isAdmitted {
+			put = strings.Replace(put, "DHT", "1", 1) // a numbered request
+		}
+		if got := v.do(put); !strings.HasPrefix(got, want) {
 			t.Errorf("after %s a put: got %q, want %s", message, got, want)
 		}
 	}

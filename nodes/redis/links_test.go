@@ -20,7 +20,7 @@ func TestServer_SendsNothingToDownNode(t *testing.T) {
 	v.want("SET l1 v", "+OK\r\n")
 	going := c.Nodes["linux"].Heartbeat()
 	going.Going = true
-	v.do("DHT BEAT '" + string(going.Message()) + "'")
+	c.Nodes["mac"].HandleHeartbeat(going, events.PathTCP)
 	for _, command := range []string{"GET l1", "SET l1 x", "DEL l1", "INCR l1", "DHT NODE linux get '{\"key\":\"l1\"}'"} {
 		if got := v.do(command); !strings.HasPrefix(got, "-OWNEROFFLINE linux ") ||
 			!strings.Contains(got, "nothing was done") {
@@ -29,7 +29,7 @@ func TestServer_SendsNothingToDownNode(t *testing.T) {
 	}
 	v.want("SET m1 v", "+OK\r\n")
 	c.Advance(events.BeatEvery)
-	v.do("DHT BEAT '" + string(c.Nodes["linux"].Heartbeat().Message()) + "'")
+	c.Nodes["mac"].HandleHeartbeat(c.Nodes["linux"].Heartbeat(), events.PathTCP)
 	v.want("GET l1", "$1\r\nv\r\n")
 }
 

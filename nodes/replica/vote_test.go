@@ -59,7 +59,7 @@ var promisers = map[string]func(b *diskFixture, v events.Version){
 		}
 	},
 	"a purge of tombstones": func(b *diskFixture, v events.Version) {
-		b.must(b.Clock.Admit(time.Time{}, v))
+		b.must(b.Clock.Admit(v))
 		b.PurgeTombstones(v)
 	},
 }

@@ -54,6 +54,5 @@
 // overrides the file on every node. Applying a file without the key turns healing off.
 //
 // The options history and history_size work alike, except that a file without the key changes nothing: only history =
-// "off" deletes the history. dht invite also makes history a setting, and leaves that key out of the new machine's
-// cluster file, because release 0.3.0 cannot read a file that has it.
+// "off" deletes the history.
 package settings

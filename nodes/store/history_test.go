@@ -383,7 +383,7 @@ func TestHistory_TakesAQuarterOfTheFreeSpace(t *testing.T) {
 	})
 }
 
-// A journal that is opened without history treats the directory as an older release does.
+// A journal that is opened without history treats the directory as a release without history did.
 func TestHistory_BrokenChain(t *testing.T) {
 	older := func(use func(*timeline)) func(*timeline) {
 		return func(l *timeline) {

@@ -13,11 +13,14 @@ import (
 	"strings"
 	"testing"
 	"text/tabwriter"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
 	"dht/events"
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/redis/redistest"
+	"dht/nodes/tcp"
 )
 
 // credentials are the columns of the matrix. Each password is "secret".
@@ -69,6 +72,7 @@ func TestAccess_Matrix(t *testing.T) {
 		fmt.Fprintln(table)
 	}
 	l.overTCP(t, row)
+	l.asPeer(t, row)
 	l.overBus(t, row)
 	l.overHTTP(t, row)
 	_ = table.Flush()
@@ -144,10 +148,7 @@ func (l securedNode) overTCP(t *testing.T, row rows) {
 		{"a message, put", "write", `DHT put {"key":"x","value":"1"}`},
 		{"a message, get", "read", `DHT get {"key":"x"}`},
 		{"a message, apply", "manage", `DHT apply {}`},
-		{"a peer message, accept", "node", `DHT PEER accept {"key":"x"}`},
-		{"a peer message, heartbeat", "node", `DHT BEAT {}`},
 		{"to a node, put", "write", `DHT NODE linux put {"key":"x","value":"1"}`},
-		{"a replayed peer hello", "node", `DHT HELLO {"cluster":"secured","node":"mac","to":"linux","asked":"x"}`},
 		{"two keys, one of them alice's", "read", "MGET alice/x x"},
 		{"a script", "write", "EVAL x 1 x"},
 		{"a script that reads", "read", "EVAL_RO x 1 x"},
@@ -160,11 +161,28 @@ func (l securedNode) overTCP(t *testing.T, row rows) {
 			send, closeConn := l.dialTCP(t, user)
 			defer closeConn()
 			reply := send(strings.Fields(test.line)...)
-			if strings.Contains(test.line, "HELLO") { // HELLO only identifies the node, and must grant nothing
-				reply = send("DHT", "PEER", "accept", `{"key":"x"}`)
-			}
 			return !isRefusal(reply), reply
 		})
+	}
+}
+
+// asPeer sends the operations between nodes as numbered requests. A hello only names its sender, and grants nothing.
+func (l securedNode) asPeer(t *testing.T, row rows) {
+	for sender, node := range map[string]string{"a client": "", "a peer without its certificate": "mac"} {
+		for _, op := range append(events.PeerOps(), tcp.OpBeat, tcp.OpScript, tcp.OpExecute) {
+			row(fmt.Sprintf("tcp %s after the hello of %s", op, sender), "node", func(user string) (bool, string) {
+				conn := l.dialTLS(t)
+				defer conn.Close()
+				logIn(conn, user)("DHT", "HELLO", fmt.Sprintf(`{"cluster":"secured","node":%q,"to":"linux"}`, node))
+
+				_ = conn.SetDeadline(time.Now().Add(needs.Patience))
+				reply, err := redistest.RequestNumbered(conn, op, []byte(`{"key":"x"}`))
+				// A connection whose hello was refused stays with the Redis protocol, and returns an error of that.
+				isExecuted := err == nil && bytes.HasPrefix(reply, []byte("{")) && !bytes.Contains(reply, []byte("no operation"))
+				isEmpty := err == nil && len(reply) == 0 // as the reply to OpScript is
+				return isExecuted || isEmpty, string(reply)
+			})
+		}
 	}
 }
 

@@ -72,7 +72,7 @@ func TestUndo_LooksPastUndoneWrites(t *testing.T) {
 		"its own undo":           {authors{undoOf(first, 0)}, false},
 		"its undo was undone":    {authors{undoOf(first, 0), command(events.KindUndo, 0)}, true},
 		"the undo was undone":    {authors{second, ofSecond, undoOf(ofSecond, 0)}, false},
-		"a restore":              {authors{second, command(events.KindRestore, 0)}, false},
+		"a restore":              {authors{second, command("dht restore", 0)}, false},
 		"an undo by 0.7.0":       {authors{second, command(events.KindUndo, 0)}, true},
 
 		"a connection":              {authors{"c:1", "c:1", undoOf("c:1", 5000)}, true},

@@ -38,7 +38,7 @@ const nodes = 5
 type cluster struct {
 	t           *testing.T
 	program     string // the executable that nodes are started from
-	hasOldNodes bool   // some nodes run an earlier release, which dht status reports
+	hasOldNodes bool   // some nodes run the last release, which dht status reports
 	newcomers   string // if set, replaces program once the first members are running
 	dir         string // holds the cluster files and the data
 	first       int    // the first port

@@ -3,8 +3,8 @@
 package chaos_test
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net"
@@ -16,7 +16,9 @@ import (
 	"dht/configs/certs"
 	"dht/events"
 	"dht/nodes/placement"
-	"dht/nodes/tcp/resp"
+	"dht/nodes/reconcile"
+	"dht/nodes/redis/redistest"
+	"dht/nodes/tcp/mux"
 )
 
 // awaitConvergence waits until each record is on exactly its owners, in the same version, and dht status reports no
@@ -73,7 +75,7 @@ func (l *lister) divergence(m *placement.Map) string {
 					versionsByKey[string(r.Key)] = map[string]events.Version{}
 				}
 				versionsByKey[string(r.Key)][node] = r.Version
-				deleted[string(r.Key)] = r.Status == events.StatusDeleted
+				deleted[string(r.Key)] = r.Deleted
 			}
 		}
 	}
@@ -121,46 +123,48 @@ func (l *lister) greet(i int) (err error) {
 		l.conns[i] = nil
 		return err
 	}
-	hello := fmt.Appendf(nil, `{"cluster":"chaos","node":%q,"to":%q}`, name(other), name(i))
-	_, err = resp.Once(l.conns[i], []byte("DHT"), []byte("HELLO"), hello)
+	hello := mux.Hello{Cluster: "chaos", Node: name(other), To: name(i)}
+	_, err = hello.Greet(l.conns[i])
 	return err
 }
 
 // recordsOf returns the records on node i of the keys that belong to owner.
-func (l *lister) recordsOf(i int, owner string) (records []events.Answer, err error) {
+func (l *lister) recordsOf(i int, owner string) (records []reconcile.Entry, err error) {
 	if l.conns[i] == nil {
 		if err := l.greet(i); err != nil {
 			return nil, err
 		}
 	}
-	next := events.Request{To: owner}
+
+	next := reconcile.Request{Kind: reconcile.List, Misplaced: true, Bytes: 256 << 10}
 	for {
-		page, last, err := pageOf(l.conns[i], next)
+		page, err := pageOf(l.conns[i], events.Request{To: owner, Value: next.Encode()})
 		if err != nil {
 			return nil, err
 		}
-		records = append(records, page...)
-		if !last.More {
+		records = append(records, page.Entries...)
+		if !page.More {
 			return records, nil
 		}
-		next.After = last.Key
+		next.After = page.End
 	}
 }
 
-// pageOf returns one page of records, and the final answer, which tells whether there are more.
-func pageOf(conn net.Conn, r events.Request) (page []events.Answer, last events.Answer, err error) {
+// pageOf returns one page of records.
+func pageOf(conn net.Conn, r events.Request) (*reconcile.Reply, error) {
 	_ = conn.SetDeadline(time.Now().Add(requestTimeout))
-	reply, err := resp.Once(conn, []byte("DHT"), []byte("PEER"), []byte(events.OpRecords), events.AppendRequests(nil, r))
+	reply, err := redistest.RequestNumbered(conn, events.OpDigest, events.AppendRequests(nil, r))
 	if err != nil {
-		return nil, last, err
+		return nil, err
 	}
-	answers, err := events.DecodeAnswers(reply.Text)
-	if err != nil {
-		return nil, last, fmt.Errorf("unexpected reply %.100q: %w", reply.Text, err)
+
+	var a events.Answer
+	if _, err := events.NextAnswer(reply, &a); err != nil || a.Code != "" {
+		return nil, fmt.Errorf("unexpected reply %.200q", reply)
 	}
-	last = answers[len(answers)-1]
-	if last.Code != "" || last.More && bytes.Equal(last.Key, r.After) {
-		return nil, last, fmt.Errorf("the listing is incomplete: %s", last.Error)
+	page, err := reconcile.DecodeReply(a.Value)
+	if err == nil && page.Declined {
+		return nil, errors.New("the listing is declined")
 	}
-	return answers[:len(answers)-1], last, nil
+	return page, err
 }

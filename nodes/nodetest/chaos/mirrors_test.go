@@ -49,7 +49,7 @@ func TestMirrors(t *testing.T) {
 	}
 }
 
-// testMirrorsDuringUpgrade restarts and pauses nodes of an older release, and then replaces them.
+// testMirrorsDuringUpgrade restarts and pauses nodes of the last release, and then replaces them.
 func testMirrorsDuringUpgrade(t *testing.T, old string) {
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint("copies = ", copies), func(t *testing.T) {

@@ -8,14 +8,13 @@ import (
 	"testing"
 )
 
-// oldestGo is the version of Go that go.mod names, and that the releases up to 0.12.0 require.
+// oldestGo is the version of Go that go.mod names.
 const oldestGo = "go1.26"
 
 // OldestGo returns a go command of the oldest supported version, whichever version runs the test. Without such an
 // installation on PATH, it calls [Missing].
 //
-// Old releases must be built with it, because they cannot read their own JSON if they are built with a newer one. It
-// also accepts an overlay of the standard library, which a toolchain that GOTOOLCHAIN has downloaded refuses.
+// It accepts an overlay of the standard library, which a toolchain that GOTOOLCHAIN has downloaded refuses.
 func OldestGo(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	command := func(path string, args ...string) *exec.Cmd {

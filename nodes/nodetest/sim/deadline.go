@@ -35,11 +35,11 @@ func RunFreezes(seed uint64, trace io.Writer) Result {
 	}
 
 	// Freezes replace the random faults and outages. Duplicated messages and values with a TTL are off too. No client
-	// runs an older release (legacy), because such a client sends no cutoffs.
+	// is a plain one, because such a client sends no cutoffs.
 	p.duplicate = 0
 	p.faultEvery = 0
 	p.absence = 0
-	p.legacy = 0
+	p.plain = 0
 	p.expiring = 0
 
 	// Most requests go through an entry node, which forwards them to the owners.
@@ -75,8 +75,7 @@ func RunRecalls(seed uint64, trace io.Writer) Result {
 	p.unknown = 3
 	p.offers.contendedFor = time.Minute
 	p.offers.allContended = true // so that the nodes are no guests
-	p.offers.legacy = ""
-	p.legacy = 0
+	p.plain = 0
 	p.expiring = 0
 	p.loss = 0
 	p.duplicate = 0

@@ -10,7 +10,7 @@ import (
 )
 
 // call executes a request on keys without a quorum, as package client does: it is broadcast, and each owner decides for
-// itself. A key has one owner, or with "every-match" possibly several. A legacy client is one of an older release.
+// itself. A key has one owner, or with "every-match" possibly several.
 //
 // A request can be repeated in two ways. A resend repeats an unanswered message. A retry begins a new attempt, after
 // the nodes have refused the client's map as stale.
@@ -34,7 +34,7 @@ func (c *call) begin() {
 		c.r.ID = c.nextID()
 	}
 	c.r.Map = c.clusterMap.ID()
-	if c.legacy && (c.op == events.OpPut || c.op == events.OpDelete) {
+	if c.plain && (c.op == events.OpPut || c.op == events.OpDelete) {
 		c.r.Version = c.clock.Next()
 	}
 
@@ -69,10 +69,10 @@ func (c *call) ask(o *quorum.Operation) {
 	}
 }
 
-// allowRepetition accounts for a documented limit. A client of 0.1.0 does not mark a resend, so an owner that has
+// allowRepetition accounts for a documented limit. A plain client does not mark a resend, so an owner that has
 // restarted since the first attempt executes it as a new write. The history gets that write, with an unknown outcome.
 func (c *call) allowRepetition(firstSent time.Duration) {
-	if !c.legacy {
+	if !c.plain {
 		return
 	}
 	repetition := *c.operation

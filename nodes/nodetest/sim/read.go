@@ -55,8 +55,8 @@ func (c *client) gather(o *quorum.Operation, within time.Duration, enough func(*
 		if !pending {
 			return false
 		}
-		// A client of an older release (legacy) does not mark its resends.
-		if sent && ask.Op.Writes() && !c.legacy {
+		// A plain client does not mark its resends.
+		if sent && ask.Op.Writes() && !c.plain {
 			// Any nonzero time of the first send, here 1, marks the write as a resend.
 			r.Resend(1, c.now-begun)
 		}

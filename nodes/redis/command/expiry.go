@@ -14,7 +14,7 @@ import (
 // expiry is an absolute expiry time, with the TTL that it was computed from, if any.
 type expiry struct{ at, ttl int64 } // Unix milliseconds, milliseconds
 
-// apply returns r with this expiry. Owners that run older versions ignore the TTL and use the absolute time.
+// apply returns r with this expiry. An owner prefers the TTL, which does not depend on this node's clock.
 func (e expiry) apply(r events.Request) events.Request {
 	r.Expires = e.at
 	r.TTL = e.ttl

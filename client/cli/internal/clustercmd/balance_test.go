@@ -64,7 +64,7 @@ func TestProposeWeights_UnknownSpace(t *testing.T) {
 	m, nodes := sized(t, 1, []string{"otherwise", "otherwise"}, 1, 100)
 	nodes[1].Info.Disk = events.Disk{}
 	if _, _, err := proposeWeights(m, nodes); !errors.Is(err, events.ErrRefused) {
-		t.Errorf("with an older node: %v, want refused", err)
+		t.Errorf("with a node that reports no disk: %v, want refused", err)
 	}
 	nodes[1].Up = false
 	if _, _, err := proposeWeights(m, nodes); !errors.Is(err, events.ErrUnreachable) {

@@ -1,14 +1,10 @@
 // The key browser: a search, the tree of keys, and a summary. Open levels follow changes.
 
-import { servedByCommand } from './api.js'
 import { arrows, byId, setOptions, setText } from './dom.js'
 import { totalKeys } from './holdings.js'
 import { DELIMITERS, matches } from './listing.js'
 import { Level } from './tree.js'
 import { legible, listed, plural, toBytes, toHex } from './words.js'
-
-// Nodes of v0.7.0 and older do not report to dht ui whether its login is limited to some prefixes.
-const NO_KEYS = servedByCommand ? 'This login sees no keys yet. Put one.' : 'There are no keys yet. Put one.'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
 const REFRESH_EVERY = 2000 // milliseconds between two refreshes
@@ -52,7 +48,7 @@ export function browse({ show, restore }) {
   function nothing() {
     if (search?.error) return reason(tree.node, search.error)
     if (search?.searching) return 'Searching …'
-    if (!tree.node && !root.prefix.length) return NO_KEYS
+    if (!tree.node && !root.prefix.length) return 'There are no keys yet. Put one.'
     return `No keys${tree.node ? ` on ${tree.node}` : ''}${search ? ' contain this text' : ''}.`
   }
 
