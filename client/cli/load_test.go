@@ -32,6 +32,7 @@ func TestLoad_Suggestions(t *testing.T) {
 		"nested key":    {text: "key:\n  size: 2048\n"},
 		"two key cases": {text: "ID,Id\n1,2\n", flags: "--key id"},
 		"windows-1252":  {text: "key,value\nZ\xfcrich,1\n"},
+		"UTF-16":        {text: "A\x00=\x001\x00\n\x00"},
 		"failed dump":   {text: `{"dht_dump_incomplete":true,"error":"down"}`},
 		"xz":            {text: "A=1\n", compress: "xz"},
 		"zstd":          {text: "key,value\na,1\n", compress: "zstd"},

@@ -42,6 +42,7 @@ import (
 
 	"dht/configs"
 	"dht/events"
+	"dht/events/util/textfile"
 	"dht/nodes/access"
 	"dht/nodes/settings"
 )
@@ -71,10 +72,16 @@ func Load(dir string) (s State, err error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return State{}, nil
+	case errors.Is(err, textfile.ErrNUL):
+		// The node writes this file itself, so advice on encodings would mislead.
+		err = errors.New("it has a NUL byte")
 	case err != nil:
 		return State{}, fmt.Errorf("read the settings: %w", err)
+	default:
+		err = json.Unmarshal(text, &s)
 	}
-	if err := json.Unmarshal(text, &s); err != nil {
+
+	if err != nil {
 		return State{}, fmt.Errorf("%w: %s is damaged (%v): delete it, and the node fetches the settings from the others",
 			events.ErrConfig, file, err)
 	}

@@ -41,12 +41,14 @@ func TestDialable(t *testing.T) {
 }
 
 func TestLoad_Damaged(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, remembered.FileName), []byte(`{"entries":`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := remembered.Load(dir); !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "delete it") {
-		t.Errorf("Load: got %v, want a configuration error that suggests deleting the file", err)
+	for _, text := range []string{`{"entries":`, "\x00\x00\x00\x00"} {
+		dir := t.TempDir()
+		if err := os.WriteFile(filepath.Join(dir, remembered.FileName), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := remembered.Load(dir); !errors.Is(err, events.ErrConfig) || !strings.Contains(err.Error(), "delete it") {
+			t.Errorf("Load: got %v, want a configuration error that suggests deleting the file", err)
+		}
 	}
 }
 

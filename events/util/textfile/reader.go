@@ -1,5 +1,5 @@
-// Package textfile reads text files as editors save them: with a byte order mark, in UTF-16, compressed with gzip, or
-// with any system's line endings. The result is UTF-8 without a byte order mark.
+// Package textfile reads text files as editors save them: in UTF-8, in UTF-16 with a byte order mark, compressed with
+// gzip, and with any system's line endings. The result is UTF-8 without a byte order mark.
 //
 // Other encodings are rejected unless the caller names one. Errors identify the line, and name look-alike characters
 // such as curly quotes and no-break spaces. [ParseEnv] parses .env files.
@@ -15,42 +15,60 @@ import (
 	"fmt"
 	"io"
 
+	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/htmlindex"
+	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
-// NewReader returns a reader that converts r to UTF-8. It reads lazily, and never waits for more input than it needs.
-// encoding is an HTML encoding name, such as "windows-1252". It applies to text that has no byte order mark and is not
-// UTF-16. If encoding is empty, such text is not converted.
-func NewReader(r io.Reader, encoding string) (io.Reader, error) {
-	t := &reader{in: bufio.NewReader(r)}
-	if encoding == "" {
-		return t, nil
-	}
-	known, err := htmlindex.Get(encoding)
+// ErrNUL reports a NUL in the decoded text. [CheckUTF8] cannot reveal its causes, because NUL is valid in UTF-8.
+var ErrNUL = errors.New("it has a NUL byte, so it may be UTF-16 without a byte order mark, UTF-32 or binary data: " +
+	"save it as UTF-8 text")
+
+// NewReader returns a reader that converts r to UTF-8. It reads lazily: after the first three bytes, which may be a
+// byte order mark, it never waits for more input than it needs.
+//
+// name is an HTML encoding name, such as "windows-1252". It applies to text that has no byte order mark. If name is
+// empty, such text is not converted. The caller passes the result to [CheckUTF8].
+//
+// The reader fails at a NUL, and at bytes that it cannot convert. The text before that may end within a line.
+func NewReader(r io.Reader, name string) (io.Reader, error) {
+	fallback, err := Encoding(name)
 	if err != nil {
-		return nil, fmt.Errorf("unknown encoding %q: use a standard name, such as windows-1252", encoding)
+		return nil, err
 	}
-	t.convert = func(in io.Reader) io.Reader { return transform.NewReader(in, strict{known.NewDecoder()}) }
-	return t, nil
+	return &reader{in: r, fallback: fallback}, nil
+}
+
+// Encoding returns the encoding that [NewReader] uses for name.
+func Encoding(name string) (encoding.Encoding, error) {
+	if name == "" {
+		// The decoder of UTF-8 would replace invalid bytes, which callers must see to report them.
+		return encoding.Nop, nil
+	}
+	known, err := htmlindex.Get(name)
+	if err != nil {
+		return nil, fmt.Errorf("unknown encoding %q: use a standard name, such as windows-1252", name)
+	}
+	return known, nil
 }
 
 // All converts b to UTF-8. It fails if the result is longer than most bytes.
 func All(b []byte, most int) ([]byte, error) {
-	text, err := io.ReadAll(io.LimitReader(&reader{in: bufio.NewReader(bytes.NewReader(b))}, int64(most)+1))
+	text, err := io.ReadAll(io.LimitReader(&reader{in: bytes.NewReader(b), fallback: encoding.Nop}, int64(most)+1))
 	if err == nil && len(text) > most {
 		err = fmt.Errorf("it is longer than the limit of %d bytes", most)
 	}
 	return text, err
 }
 
-// reader detects the encoding on the first read.
+// reader is the result of [NewReader].
 type reader struct {
-	in      *bufio.Reader
-	convert func(io.Reader) io.Reader // decodes the caller's encoding; may be nil
-	text    io.Reader                 // in UTF-8; nil before the first read
-	lines   int                       // line endings returned so far
-	err     error                     // sticky
+	in       io.Reader
+	fallback encoding.Encoding // of text without a byte order mark
+	text     io.Reader         // in UTF-8; nil before the first read
+	lines    int               // line endings returned so far
+	err      error             // sticky
 }
 
 // LineError is an error of a reader from [NewReader], with the line in which it occurred.
@@ -72,6 +90,10 @@ func (t *reader) Read(p []byte) (n int, err error) {
 	}
 	if t.err == nil {
 		n, t.err = t.text.Read(p)
+		if at := bytes.IndexByte(p[:n], 0); at >= 0 {
+			n = at
+			t.err = ErrNUL
+		}
 		t.lines += bytes.Count(p[:n], []byte("\n"))
 	}
 
@@ -82,29 +104,22 @@ func (t *reader) Read(p []byte) (n int, err error) {
 	return n, t.err
 }
 
-// begin detects compression and the encoding, and returns the text in UTF-8. A byte order mark overrides the caller's
-// encoding.
-func (t *reader) begin() (text io.Reader, err error) {
-	if begins(t.in, "\x1f\x8b") {
-		content, err := gzip.NewReader(t.in)
-		if err != nil {
-			return nil, unzipError(err)
-		}
-		t.in = bufio.NewReader(unzipped{content})
+// readSize is the size of reads from the input. The decoder alone would make a system call for every 4 KiB.
+const readSize = 64 << 10
+
+// begin detects compression, and returns the text in UTF-8.
+func (t *reader) begin() (io.Reader, error) {
+	in := bufio.NewReaderSize(t.in, readSize)
+	decoder := strict{unicode.BOMOverride(t.fallback.NewDecoder())}
+	if peek(in, 2) != "\x1f\x8b" {
+		return transform.NewReader(in, decoder), nil
 	}
 
-	switch head := peek(t.in, 2); {
-	case begins(t.in, "\xef\xbb\xbf"):
-		_, err = t.in.Discard(3)
-	case head == "\xff\xfe", head == "\xfe\xff":
-		_, err = t.in.Discard(2)
-		return &utf16Reader{in: t.in, bigEndian: head == "\xfe\xff"}, err
-	case len(head) == 2 && (head[0] == 0) != (head[1] == 0): // every other byte of ASCII in UTF-16
-		return &utf16Reader{in: t.in, bigEndian: head[0] == 0}, nil
-	case t.convert != nil:
-		return t.convert(t.in), nil
+	content, err := gzip.NewReader(in)
+	if err != nil {
+		return nil, unzipError(err)
 	}
-	return t.in, err
+	return transform.NewReader(unzipped{content}, decoder), nil
 }
 
 // unzipped is a gzip reader with clearer errors.
@@ -123,28 +138,20 @@ func unzipError(err error) error {
 	return err
 }
 
-// begins reports whether in begins with bom. It waits for no byte after the first that differs.
-func begins(in *bufio.Reader, bom string) bool {
-	for n := 1; n <= len(bom); n++ {
-		if peek(in, n) != bom[:n] {
-			return false
-		}
-	}
-	return true
-}
-
 func peek(in *bufio.Reader, n int) string {
 	head, _ := in.Peek(n)
 	return string(head)
 }
 
-// strict is a decoder that rejects invalid input instead of replacing it with U+FFFD.
+// strict is a decoder that rejects invalid input instead of replacing it with U+FFFD, which could make two keys equal.
 type strict struct{ transform.Transformer }
 
 // Transform implements [transform.Transformer].
 func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = s.Transformer.Transform(dst, src, atEOF)
-	if valid, _, found := bytes.Cut(dst[:written], []byte("\ufffd")); found {
+
+	valid, _, found := bytes.Cut(dst[:written], []byte("\ufffd"))
+	if found && !encodesTo(string(dst[:written]), string(src[:read])) {
 		// Line endings have not been converted yet, so they may be lone carriage returns.
 		lines := cmp.Or(bytes.Count(valid, []byte("\n")), bytes.Count(valid, []byte("\r")))
 		return 0, 0, invalidBytesError{linesAhead: lines}
@@ -152,8 +159,28 @@ func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err e
 	return written, read, err
 }
 
+// encodesTo reports whether src is text in UTF-8 or UTF-16, with or without a byte order mark. Each U+FFFD in text is
+// then a character of the input. The decoders of x/text do not report whether they have replaced anything.
+func encodesTo(text, src string) bool {
+	for _, e := range []encoding.Encoding{
+		encoding.Nop,
+		unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
+		unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
+	} {
+		for _, mark := range []string{"", "\ufeff"} {
+			if encoded, _ := e.NewEncoder().String(mark + text); encoded == src {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // invalidBytesError is the error of [strict]. The call of Transform that fails returns no text, not even the valid text
 // before the invalid bytes. linesAhead counts the line endings in that text, so that the error names the right line.
 type invalidBytesError struct{ linesAhead int }
 
-func (invalidBytesError) Error() string { return "it has bytes that are invalid in the given encoding" }
+func (invalidBytesError) Error() string {
+	return "it has half a character, or bytes that are invalid in the given encoding: " +
+		"check that it is complete, and save it as UTF-8"
+}

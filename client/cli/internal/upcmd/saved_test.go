@@ -95,6 +95,9 @@ var forms = map[string]struct {
 	"UTF-16, big": {func(text string) string {
 		return encoded(unicode.UTF16(unicode.BigEndian, unicode.UseBOM).NewEncoder().String(text))
 	}, ""},
+	"UTF-16 without a mark": {func(text string) string {
+		return encoded(unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM).NewEncoder().String(text))
+	}, "it has a NUL byte, so it may be UTF-16 without a byte order mark"},
 	"CRLF":         {func(text string) string { return strings.ReplaceAll(text, "\n", "\r\n") }, ""},
 	"CR":           {func(text string) string { return strings.ReplaceAll(text, "\n", "\r") }, ""},
 	"no last line": {func(text string) string { return strings.TrimSuffix(text, "\n") }, ""},
