@@ -434,3 +434,10 @@ tcp = "127.0.0.1:7401"
 		t.Errorf("Servers() = %s, want the advertised addresses of a and b", got)
 	}
 }
+
+func TestParse_NamesTheLineOfANUL(t *testing.T) {
+	_, err := configs.Parse("x.toml", []byte("# a\nn\x00"))
+	if err == nil || !strings.Contains(err.Error(), "x.toml:2: it has a NUL byte") {
+		t.Errorf("got %v, want the line and the cause", err)
+	}
+}

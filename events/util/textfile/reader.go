@@ -110,7 +110,7 @@ const readSize = 64 << 10
 // begin detects compression, and returns the text in UTF-8.
 func (t *reader) begin() (io.Reader, error) {
 	in := bufio.NewReaderSize(t.in, readSize)
-	decoder := strict{unicode.BOMOverride(t.fallback.NewDecoder())}
+	decoder := newDecoder(t.fallback)
 	if peek(in, 2) != "\x1f\x8b" {
 		return transform.NewReader(in, decoder), nil
 	}
@@ -143,15 +143,31 @@ func peek(in *bufio.Reader, n int) string {
 	return string(head)
 }
 
+// newDecoder returns a strict decoder for the encoding that a byte order mark names, or else for fallback.
+func newDecoder(fallback encoding.Encoding) transform.Transformer {
+	marked := []encoding.Encoding{
+		encoding.Nop, // UTF-8
+		unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
+		unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
+	}
+
+	// The fallback needs its own check: FD FF is invalid in Big5, and would pass for U+FFFD in UTF-16.
+	unmarked := strict{fallback.NewDecoder(), []encoding.Encoding{fallback}}
+	return strict{unicode.BOMOverride(unmarked), marked}
+}
+
 // strict is a decoder that rejects invalid input instead of replacing it with U+FFFD, which could make two keys equal.
-type strict struct{ transform.Transformer }
+type strict struct {
+	transform.Transformer
+	encodings []encoding.Encoding // those that it may be decoding
+}
 
 // Transform implements [transform.Transformer].
 func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err error) {
 	written, read, err = s.Transformer.Transform(dst, src, atEOF)
 
 	valid, _, found := bytes.Cut(dst[:written], []byte("\ufffd"))
-	if found && !encodesTo(string(dst[:written]), string(src[:read])) {
+	if found && !s.encodesTo(dst[:written], src[:read]) {
 		// Line endings have not been converted yet, so they may be lone carriage returns.
 		lines := cmp.Or(bytes.Count(valid, []byte("\n")), bytes.Count(valid, []byte("\r")))
 		return 0, 0, invalidBytesError{linesAhead: lines}
@@ -159,16 +175,17 @@ func (s strict) Transform(dst, src []byte, atEOF bool) (written, read int, err e
 	return written, read, err
 }
 
-// encodesTo reports whether src is text in UTF-8 or UTF-16, with or without a byte order mark. Each U+FFFD in text is
-// then a character of the input. The decoders of x/text do not report whether they have replaced anything.
-func encodesTo(text, src string) bool {
-	for _, e := range []encoding.Encoding{
-		encoding.Nop,
-		unicode.UTF16(unicode.LittleEndian, unicode.IgnoreBOM),
-		unicode.UTF16(unicode.BigEndian, unicode.IgnoreBOM),
-	} {
+// encodesTo reports whether encoding text again yields src, apart from a byte order mark. Each U+FFFD in text is then a
+// character of the input. The decoders of x/text do not report whether they have replaced anything.
+func (s strict) encodesTo(text, src []byte) bool {
+	if bytes.Equal(text, src) { // spares UTF-8 the copies below
+		return true
+	}
+
+	for _, e := range s.encodings {
 		for _, mark := range []string{"", "\ufeff"} {
-			if encoded, _ := e.NewEncoder().String(mark + text); encoded == src {
+			encoded, err := e.NewEncoder().String(mark + string(text))
+			if err == nil && encoded == string(src) {
 				return true
 			}
 		}
