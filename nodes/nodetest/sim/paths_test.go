@@ -53,7 +53,7 @@ func (c *coverage) missing(want []sim.Path) []sim.Path {
 
 // A run without transactions takes none of their paths.
 func TestCoverage_ReportsMissingPaths(t *testing.T) {
-	paths := sim.RunOffers(1, nil).Paths
+	paths := sim.RunOffers(2, nil).Paths
 	want := append([]sim.Path{sim.OfferStored}, resolverPaths...)
 
 	var taken coverage
