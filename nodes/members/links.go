@@ -79,29 +79,37 @@ func (t *Table) MaxDistance(now time.Time) time.Duration { return t.summarizeLin
 func (t *Table) AllNear(now time.Time) bool { return !link.IsFar(t.summarizeLinks(now).distance, 0) }
 
 // IsRemote reports whether this node should leave the coordination of writes to others. That is so if it is a leaf, if
-// a voting node cannot connect to it, or if the voting nodes near it are not a majority. A voting node is one that
-// votes on changes of the map.
-func (t *Table) IsRemote() bool {
+// a voting node cannot connect to it, or if the voting nodes near it do not outnumber the far ones. A voting node is
+// one that votes on changes of the map.
+func (t *Table) IsRemote(now time.Time) bool {
 	// blockedVoters lists the voting nodes that cannot connect to this one. They choose another coordinator, whose
 	// ballots this node may not see.
 	if len(t.View().blockedVoters) > 0 {
 		return true
 	}
 
-	voters := t.View().Map.Voters()
-	near := 0
-	for _, name := range voters {
-		if !link.IsFar(t.measured(name).SteadyDistance(), 0) {
+	near, far := 0, 0
+	for _, name := range t.View().Map.Voters() {
+		l := t.measured(name)
+		// The link has never been measured, or seems far but has no steady distance yet.
+		isUnknown := l.Distance() == 0 || link.IsFar(l.Distance(), l.SteadyDistance())
+		switch {
+		case link.IsFar(l.SteadyDistance(), 0):
+			far++
+		case isUnknown && !t.Up(name, now):
+			// It cannot be measured while it is down. If it counted as near, a node that has restarted meanwhile would
+			// rank above the others, and they would forward all their writes to it.
+		default:
 			near++
 		}
 	}
-	return t.self.BeatInterval.IsLeaf() || near <= len(voters)/2
+	return t.self.BeatInterval.IsLeaf() || near <= far
 }
 
 // UpdateRemote returns [Table.IsRemote], to be announced in a heartbeat. It also records the result in this node's own
 // view, as the other nodes do in theirs when they receive the heartbeat.
-func (t *Table) UpdateRemote() bool {
-	remote := t.IsRemote()
+func (t *Table) UpdateRemote(now time.Time) bool {
+	remote := t.IsRemote(now)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.setListed(&t.next.Remote, t.self.Name, remote)

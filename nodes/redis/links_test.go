@@ -102,7 +102,7 @@ func TestServer_PeerBehindFirewall(t *testing.T) {
 	needs.Until(t, "android does not leave its writes to other coordinators", func() bool {
 		blocked()
 		android.HandleHeartbeat(linux.Heartbeat(), events.PathNATS)
-		return android.Members().IsRemote()
+		return android.Members().IsRemote(android.Clock.Now())
 	})
 
 	serveAt(t, addr, android, redistest.Options{})

@@ -90,7 +90,7 @@ func (s *scenario) wantOneRoundTrip(t *testing.T, node string) {
 
 // A node that starts while an owner is down cannot measure its link to that owner. Writes still take one round trip.
 func TestScenario_RestartBesideAbsentOwner(t *testing.T) {
-	for _, restarted := range [][]string{nil, {"n1", "n2"}} {
+	for _, restarted := range [][]string{nil, {"n1"}, {"n1", "n2"}} {
 		t.Run(fmt.Sprint(restarted), func(t *testing.T) {
 			s := newSpreadCluster(t, farTrip/4, farTrip/4, farTrip/4)
 			s.machine("n3").crash()
