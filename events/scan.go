@@ -1,8 +1,6 @@
 package events
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/binary"
 	"math/bits"
 )
@@ -26,11 +24,6 @@ func ScanPlace(key []byte) uint32 {
 func mix(h uint64) uint64 {
 	high, low := bits.Mul64(h, 0xd6e8feb86659fd93)
 	return high ^ low
-}
-
-// CompareScan orders keys as scans do.
-func (k KeyInfo) CompareScan(other KeyInfo) int {
-	return cmp.Or(cmp.Compare(ScanPlace(k.Key), ScanPlace(other.Key)), bytes.Compare(k.Key, other.Key))
 }
 
 // CutScan truncates keys, which are in scan order, to limit. It keeps further keys that have the same position as the

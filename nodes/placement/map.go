@@ -30,7 +30,7 @@ type Map struct {
 
 	// A key's owners are taken from three lists in turn, until there are enough: the nodes in nonTakers whose rule
 	// matches the key, then takers, then fillers. The takers have the rule "otherwise", and so accept any key. A
-	// confined node stores only the keys that its rule matches, so it is not a filler. See [Map.Preference].
+	// confined node stores only the keys that its rule matches, so it is not a filler. See preference.go.
 	nonTakers, takers []int // indexes of the nodes with any other rule, and of those with the rule "otherwise"
 	fillers           []int // those of nonTakers that are not confined, and so also take further copies
 
@@ -162,7 +162,7 @@ func (m *Map) hash() uint64 {
 	for _, name := range slices.Sorted(maps.Keys(m.lost)) {
 		fmt.Fprintf(h, "lost %s %d\n", name, m.lost[name])
 	}
-	if m.hashTags { // other maps keep the ID that older releases compute
+	if m.hashTags { // other maps keep the ID that is stored in their data directories
 		fmt.Fprintln(h, "hash_tags")
 	}
 	return binary.BigEndian.Uint64(h.Sum(nil))

@@ -8,7 +8,7 @@ import (
 	"dht/events"
 )
 
-// Preference returns the indexes of all nodes, ordered for key. The key's owners are the first of them.
+// Each key has a preference list of all nodes, and its owners are the first of them.
 //
 // The list has four groups:
 //
@@ -19,17 +19,6 @@ import (
 //
 // Each of the last three groups is sorted by descending score. That is rendezvous hashing: a score depends only on the
 // key and the node, so a node that joins or leaves does not reorder the others.
-func (m *Map) Preference(key []byte) []int {
-	d := &digests{key: key, hashInput: m.hashInput(key)}
-	list := m.preferred(d, nil, len(m.nodes))
-
-	// Only the fourth group is missing. It consists of the non-takers that are not listed yet, so list is also
-	// what to exclude.
-	if len(list) < len(m.nodes) {
-		list = m.appendByScore(list, len(m.nodes), d.hashInput, m.nonTakers, list)
-	}
-	return list
-}
 
 // Owners appends to dst the owners of key, the first owner first. It does not allocate when dst has enough capacity.
 func (m *Map) Owners(key []byte, dst []int) []int {

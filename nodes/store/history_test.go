@@ -401,11 +401,11 @@ func TestHistory_BrokenChain(t *testing.T) {
 		}
 	}
 	for name, accident := range map[string]func(*timeline){
-		"harmless write by an older release": older(func(l *timeline) { l.must(l.write()) }),
-		"merge by an older release":          older(func(l *timeline) { l.writeUntilMerges(1) }),
-		"segment removed":                    remove(".jsonl"),
-		"marks removed":                      remove(".marks"),
-		"turned off":                         func(l *timeline) { l.journal.KeepHistory(0, 0) },
+		"harmless write without history": older(func(l *timeline) { l.must(l.write()) }),
+		"merge without history":          older(func(l *timeline) { l.writeUntilMerges(1) }),
+		"segment removed":                remove(".jsonl"),
+		"marks removed":                  remove(".marks"),
+		"turned off":                     func(l *timeline) { l.journal.KeepHistory(0, 0) },
 		"older copy": func(l *timeline) {
 			l.journal.ChangeOrigin(func(o *events.Origin) { o.RestoredAt = l.clock.Next() }, func(error) {})
 		},

@@ -100,7 +100,7 @@ func TestRead_TableAdvice(t *testing.T) {
 		"x\t7\tAnn\nx\t8\tBob\n":      `7={"c1":"x","c2":"7","c3":"Ann"} 8={"c1":"x","c2":"8","c3":"Bob"}`,
 		"Ware;Preis\nTee;1\nEis;2\n":  `Tee={"Ware":"Tee","Preis":"1"} Eis={"Ware":"Eis","Preis":"2"}`,
 	} {
-		message := summary(client.ReadItems(strings.NewReader(text)))
+		message := summary(client.Read(strings.NewReader(text), client.ReadOptions{}))
 		advice := flags.FindStringSubmatch(message)
 		if advice == nil {
 			t.Fatalf("%q: no advice in %s", text, message)

@@ -29,7 +29,7 @@ func TestReadItems(t *testing.T) {
 		`{"key":"a","value":"` + "\ufffd" + `"}`: `"a"="` + "\ufffd" + `"`,
 	} {
 		var got []string
-		for item, err := range client.ReadItems(strings.NewReader(text)) {
+		for item, err := range client.Read(strings.NewReader(text), client.ReadOptions{}) {
 			if err != nil {
 				t.Errorf("%s: %v", text, err)
 			}
@@ -97,7 +97,7 @@ func TestReadItems_Refuses(t *testing.T) {
 	} {
 		var items int
 		var failed error
-		for _, err := range client.ReadItems(strings.NewReader(text)) {
+		for _, err := range client.Read(strings.NewReader(text), client.ReadOptions{}) {
 			if failed = err; err == nil {
 				items++
 			}
@@ -128,7 +128,7 @@ func (e *endless) Read(b []byte) (int, error) {
 func TestReadItems_IsBounded(t *testing.T) {
 	needs.Speed(t)
 	in := &endless{}
-	for _, err := range client.ReadItems(in) {
+	for _, err := range client.Read(in, client.ReadOptions{}) {
 		if !errors.Is(err, events.ErrBadRequest) || !strings.Contains(err.Error(), "at most 16 MiB long") {
 			t.Errorf("got %v, want the 16 MiB limit", err)
 		}
@@ -141,7 +141,7 @@ func TestReadItems_IsBounded(t *testing.T) {
 func TestReadItems_BrokenFile(t *testing.T) {
 	torn := errors.New("disk gone")
 	var errs []error
-	for _, err := range client.ReadItems(io.MultiReader(strings.NewReader("{\"a\":"), iotest.ErrReader(torn))) {
+	for _, err := range client.Read(io.MultiReader(strings.NewReader("{\"a\":"), iotest.ErrReader(torn)), client.ReadOptions{}) {
 		errs = append(errs, err)
 	}
 	if len(errs) != 1 || !errors.Is(errs[0], torn) || errors.Is(errs[0], events.ErrBadRequest) {
@@ -164,7 +164,7 @@ func TestReadObjects(t *testing.T) {
 		`{"id":"1","b":nope}`:                                    `!invalid JSON`,
 	} {
 		var got []string
-		for item, err := range client.ReadObjects(strings.NewReader(text), "id") {
+		for item, err := range client.Read(strings.NewReader(text), client.ReadOptions{Key: "id"}) {
 			if err != nil {
 				got = append(got, "!"+err.Error())
 				continue
@@ -188,7 +188,7 @@ func FuzzReadItems(f *testing.F) {
 	f.Add(`{ "a" : "}" , "b\"" : "\\" }`)
 	f.Fuzz(func(t *testing.T, text string) {
 		got, failed := map[string]string{}, false
-		for item, err := range client.ReadItems(strings.NewReader(text)) {
+		for item, err := range client.Read(strings.NewReader(text), client.ReadOptions{}) {
 			if err == nil && events.CheckKey(item.Key) != nil {
 				t.Fatalf("%q yields the key %q", text, item.Key)
 			}

@@ -120,7 +120,7 @@ func TestRead_Columns(t *testing.T) {
 		"- id: 1\n  ok: true": `1={"id":1,"ok":true}`,
 	})
 	const crlf = "key,value\na,\"1\r\n2\"\n"
-	if got := summary(client.ReadItems(iotest.OneByteReader(strings.NewReader(crlf)))); got != "a=1\r\n2" {
+	if got := summary(client.Read(iotest.OneByteReader(strings.NewReader(crlf)), client.ReadOptions{})); got != "a=1\r\n2" {
 		t.Errorf("byte by byte: %q", got)
 	}
 }
@@ -129,7 +129,7 @@ func TestRead_TTLColumn(t *testing.T) {
 	for cell, want := range map[string]time.Duration{"60": time.Minute, " 60.0": time.Minute, "7d": 168 * time.Hour,
 		"": 0, "-1": 0} {
 		before, count := time.Now(), 0
-		for item, err := range client.ReadItems(strings.NewReader("key,TTL,value\na," + cell + ",1\n")) {
+		for item, err := range client.Read(strings.NewReader("key,TTL,value\na,"+cell+",1\n"), client.ReadOptions{}) {
 			inRange := item.Expires >= before.Add(want).UnixMilli() && item.Expires <= time.Now().Add(want).UnixMilli()
 			if count++; err != nil || string(item.Value) != "1" || want == 0 && item.Expires != 0 || want > 0 && !inRange {
 				t.Errorf("ttl %q: %+v, %v", cell, item, err)
@@ -190,7 +190,7 @@ func TestRead_LargeEtcdExport(t *testing.T) {
 			parts = append(parts, strings.NewReader(head), strings.NewReader(value), strings.NewReader(`"}`))
 		}
 		items, failure := 0, ""
-		for item, err := range client.ReadItems(io.MultiReader(append(parts, strings.NewReader(tc.end))...)) {
+		for item, err := range client.Read(io.MultiReader(append(parts, strings.NewReader(tc.end))...), client.ReadOptions{}) {
 			switch {
 			case err != nil:
 				failure = err.Error()

@@ -109,7 +109,7 @@ func TestReadItems_ForeignFormats(t *testing.T) {
 		"{\"a\":\"1\" // one\n}":                  "!bad request: .* it has a comment: remove it",
 	} {
 		for _, in := range []io.Reader{strings.NewReader(text), iotest.DataErrReader(strings.NewReader(text))} {
-			if got := summary(client.ReadItems(in)); !matches(want, got) {
+			if got := summary(client.Read(in, client.ReadOptions{})); !matches(want, got) {
 				t.Errorf("%.99q\n got %s\nwant %s", text, got, want)
 			}
 		}
@@ -138,7 +138,7 @@ func TestReadObjects_Table(t *testing.T) {
 		"name,city,name\na,b,c\n":   "!bad request: line 1: two columns have the same name",
 		`[{"name":"Ann","born":5}]`: `Ann={"name":"Ann","born":5}`,
 	} {
-		if got := summary(client.ReadObjects(strings.NewReader(text), "name")); !matches(want, got) {
+		if got := summary(client.Read(strings.NewReader(text), client.ReadOptions{Key: "name"})); !matches(want, got) {
 			t.Errorf("%q\n got %s\nwant %s", text, got, want)
 		}
 	}
@@ -155,7 +155,7 @@ func TestReadItems_DoesNotWait(t *testing.T) {
 		in.Close()
 	}()
 	written <- `{"a":"1"}` + "\n"
-	for item, err := range client.ReadItems(out) {
+	for item, err := range client.Read(out, client.ReadOptions{}) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,7 +172,7 @@ func TestReadItems_LongRow(t *testing.T) {
 	needs.Speed(t)
 	in := &endless{}
 	text := io.MultiReader(strings.NewReader("key,value\na,\""), in)
-	if got := summary(client.ReadItems(text)); got != "!bad request: line 2: a row is at most 16 MiB long" {
+	if got := summary(client.Read(text, client.ReadOptions{})); got != "!bad request: line 2: a row is at most 16 MiB long" {
 		t.Error(got)
 	}
 	if in.read > 17<<20 {

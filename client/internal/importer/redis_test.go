@@ -20,7 +20,7 @@ func TestRead_RedisDatabases(t *testing.T) {
 
 	for db := range database.Number(database.Count) {
 		want := string(db.Key([]byte("k"))) + "=v"
-		if got := summary(client.ReadItems(strings.NewReader(line(db.String())))); got != want {
+		if got := summary(client.Read(strings.NewReader(line(db.String())), client.ReadOptions{})); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
@@ -52,7 +52,7 @@ func TestRead_RedisCollections(t *testing.T) {
 
 func TestRead_RedisExpireAt(t *testing.T) {
 	var got int64
-	for item, err := range client.ReadItems(strings.NewReader(`{"k":{"type":"set","value":["a"],"expireat":2e9}}`)) {
+	for item, err := range client.Read(strings.NewReader(`{"k":{"type":"set","value":["a"],"expireat":2e9}}`), client.ReadOptions{}) {
 		if err != nil {
 			t.Fatal(err)
 		}

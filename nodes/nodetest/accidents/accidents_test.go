@@ -17,7 +17,7 @@ import (
 // defaultSeeds is the number of seeds that run besides the known ones, unless DHT_SEEDS or -short is given.
 const defaultSeeds = 12
 
-// knownSeeds each reveal a fault of a release from 0.8.0 to 0.10.0. After a change to [draw], they must be chosen anew.
+// knownSeeds each reveal a fault that dht once had. After a change to [draw], they must be chosen anew.
 var knownSeeds = []struct {
 	seed   uint64
 	isSlow bool // too slow for -short

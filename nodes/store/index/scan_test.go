@@ -1,6 +1,8 @@
 package index
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -48,7 +50,7 @@ func scanAll(t *testing.T, x *Index, prefix string, limit, want int) (examined i
 			from = events.ScanPlace(keys[len(keys)-1].Key) + 1
 		}
 	}
-	isOrdered := slices.IsSortedFunc(all, func(a, b events.KeyInfo) int { return 2*a.CompareScan(b) - 1 })
+	isOrdered := slices.IsSortedFunc(all, func(a, b events.KeyInfo) int { return 2*compareScan(a.Key, b.Key) - 1 })
 	if len(all) != want || !isOrdered {
 		t.Errorf("prefix %q: got %d keys, want %d; each once and in order: %t", prefix, len(all), want, isOrdered)
 	}
@@ -96,7 +98,7 @@ func TestTable_CollidingKeys(t *testing.T) {
 			keys = append(keys, slices.Clone(key))
 		}
 	}
-	slices.SortFunc(keys, func(a, b []byte) int { return events.KeyInfo{Key: a}.CompareScan(events.KeyInfo{Key: b}) })
+	slices.SortFunc(keys, compareScan)
 	for _, some := range [][][]byte{keys[:n*2/3], keys} {
 		x := indexOf(t, some)
 		p := &x.table.parts[0]
@@ -151,4 +153,9 @@ func TestTable_GrowthRestoresTheOrder(t *testing.T) {
 	}
 	x.Sort(p.count)
 	scanAll(t, x, "", 3, p.count)
+}
+
+// compareScan orders keys as scans do.
+func compareScan(a, b []byte) int {
+	return cmp.Or(cmp.Compare(events.ScanPlace(a), events.ScanPlace(b)), bytes.Compare(a, b))
 }

@@ -2,6 +2,7 @@ package storetest
 
 import (
 	"bytes"
+	"cmp"
 	"maps"
 	"math"
 	"slices"
@@ -202,7 +203,9 @@ func (m *Memory) List(prefix, after []byte, limit int) (keys []events.KeyInfo, m
 func (m *Memory) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	all, _, err := m.List(prefix, nil, math.MaxInt)
 	keys = slices.DeleteFunc(all, func(k events.KeyInfo) bool { return events.ScanPlace(k.Key) < from })
-	slices.SortFunc(keys, events.KeyInfo.CompareScan)
+	slices.SortStableFunc(keys, func(a, b events.KeyInfo) int { // List has sorted them by key
+		return cmp.Compare(events.ScanPlace(a.Key), events.ScanPlace(b.Key))
+	})
 	keys, more = events.CutScan(keys, limit)
 	return keys, more, err
 }

@@ -42,7 +42,7 @@ func TestExtraFolder(t *testing.T) {
 func TestReadAhead_YieldsWhatExceedsTheLimit(t *testing.T) {
 	want := map[string]string{"A": "1", "B": "2", "C": "3"}
 	for limit, wantHead := range map[int]int{1: 1, maxLookahead: 3} {
-		in, err := readAhead(client.ReadItems(strings.NewReader("A=1\nB=2\nC=3\n")), limit)
+		in, err := readAhead(client.Read(strings.NewReader("A=1\nB=2\nC=3\n"), client.ReadOptions{}), limit)
 		defer in.stop()
 		if err != nil || len(in.head) != wantHead || in.isWhole != (wantHead == len(want)) {
 			t.Errorf("limit %d: read %d items, whole %v, error %v", limit, len(in.head), in.isWhole, err)

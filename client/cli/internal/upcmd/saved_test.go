@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"iter"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -48,9 +47,9 @@ var kinds = map[string]fileKind{
 	}},
 	"Procfile":   {"# Zürich\none:~echo~^a b^\n", func(path string) (any, error) { return upcmd.ReadProcfile(path, nil) }},
 	".env":       {"# Zürich\nA~=~^a b^\nexport B=c\n", func(path string) (any, error) { return upcmd.ReadEnvironment(path) }},
-	"dump":       {"{^key^:~^a^,^value^:^Zürich^}\n{^key^:^b^,^value^:^c^}\n", itemReader(client.ReadItems)},
-	"dictionary": {"{^a^:~^Zürich^,\n~^b^:~^c^\n}\n", itemReader(client.ReadItems)},
-	"table":      {"key;value\na;Zürich\n\"b;b\";c\n", itemReader(client.ReadItems)},
+	"dump":       {"{^key^:~^a^,^value^:^Zürich^}\n{^key^:^b^,^value^:^c^}\n", readItems},
+	"dictionary": {"{^a^:~^Zürich^,\n~^b^:~^c^\n}\n", readItems},
+	"table":      {"key;value\na;Zürich\n\"b;b\";c\n", readItems},
 	"shell": {"rules~^Zürich.toml^\n", func(path string) (any, error) {
 		in, err := os.Open(path)
 		if err != nil {
@@ -65,22 +64,20 @@ var kinds = map[string]fileKind{
 	}},
 }
 
-func itemReader(read func(io.Reader) iter.Seq2[client.Item, error]) func(path string) (any, error) {
-	return func(path string) (any, error) {
-		in, err := os.Open(path)
+func readItems(path string) (any, error) {
+	in, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer in.Close()
+	var items []client.Item
+	for item, err := range client.Read(in, client.ReadOptions{}) {
 		if err != nil {
 			return nil, err
 		}
-		defer in.Close()
-		var items []client.Item
-		for item, err := range read(in) {
-			if err != nil {
-				return nil, err
-			}
-			items = append(items, item)
-		}
-		return items, nil
+		items = append(items, item)
 	}
+	return items, nil
 }
 
 // forms are ways to save or type a text. wantErr is the error to expect if a reader rejects the form.
