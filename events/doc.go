@@ -7,8 +7,8 @@
 // record.go and version.go. Terms such as owner, coordinator, ballot and intent are defined in
 // docs/reference/glossary.md.
 //
-// Exported names and JSON fields stay compatible between releases, so some keep older words: a calendar is the expiry
-// clock, a date is its reading, and a beat is a heartbeat.
+// Exported names and JSON fields are stable, so some keep older words: a calendar is the expiry clock, a date is its
+// reading, and a beat is a heartbeat.
 //
 // Errors wrap a [Code], which survives the trip over the network, so [errors.Is] works on both sides.
 //
