@@ -54,5 +54,6 @@
 // overrides the file on every node. Applying a file without the key turns healing off.
 //
 // The options history and history_size work alike, except that a file without the key changes nothing: only history =
-// "off" deletes the history.
+// "off" deletes the history. dht invite also makes history a setting, and leaves that key out of the new machine's
+// cluster file, so that applying that file cannot undo a later change.
 package settings

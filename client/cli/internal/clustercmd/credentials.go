@@ -46,6 +46,12 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 			return nil
 		}
 
+		// The new node's cluster file omits how long history is kept. So store the duration in the cluster's settings,
+		// unless it is there already. Duration returns -1 if it is not.
+		if i.history > 0 && s.Duration(settings.History, -1) < 0 {
+			_ = s.SetDuration(settings.History, i.history) // a number always encodes
+		}
+
 		// Record the new machine's key under its name, so that it can be revoked later. Not every node sees the key
 		// itself, so seenByAll is false, and the entry is sent to all nodes.
 		s.AddKey(i.token.Name, key, false)
