@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -51,7 +52,8 @@ func TestOldRelease_MemberStopsTheOthers(t *testing.T) {
 	t.Parallel()
 	c := newClusterOn(t, example(1, 3), standalone(t).URL())
 	cl := c.client()
-	c.put(cl, "k", "v")
+	key := c.keyOf("linux", 1)
+	c.put(cl, key, "v")
 	info := c.up["android"].Info()
 	c.close("android")
 	sendHeartbeat := c.poseAsOld(info)
@@ -66,9 +68,26 @@ func TestOldRelease_MemberStopsTheOthers(t *testing.T) {
 		}
 		return nil
 	})
+
+	// It counts as down in spite of its heartbeats.
+	sendHeartbeat()
+	if down := c.up["linux"].Info().Down; !slices.Contains(down, "android") {
+		t.Errorf("linux reports %v as down, want android among them", down)
+	}
+
+	// Clients get the cause on both routes.
+	if _, err := c.client().Put(t.Context(), []byte(key), nil); !namesOldNode(err, "android") {
+		t.Errorf("put: got %v, want an error that names android", err)
+	}
 	broadcaster := c.client(func(o *client.Options) { o.Route = client.RouteBroadcast })
-	if _, err := broadcaster.Get(t.Context(), []byte("k")); !namesOldNode(err, "android") {
+	if _, err := broadcaster.Get(t.Context(), []byte(key)); !namesOldNode(err, "android") {
 		t.Errorf("get: got %v, want an error that names android", err)
+	}
+
+	// The status has it as running.
+	status, err := cl.Status(t.Context())
+	if err != nil || !status[2].Up || status[2].Info.UnreadySubcode != events.SubcodeOldRelease {
+		t.Errorf("status: got %+v, %v; want android up and too old", status, err)
 	}
 
 	// No node starts.
@@ -95,6 +114,26 @@ func TestOldRelease_OutsiderStopsNobody(t *testing.T) {
 	cl := c.client()
 	c.awaitReady(cl)
 	c.put(cl, "k", "v")
+}
+
+func TestOldRelease_CannotJoin(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newClusterOn(t, example(1, 3), standalone(t).URL())
+	info := c.up["android"].Info()
+	info.Node = "pi"
+	c.poseAsOld(info)
+
+	next := example(2, 3)
+	next.Nodes = append(next.Nodes, events.Member{Name: "pi", Rule: "otherwise"})
+	if err := c.client().Apply(t.Context(), next); !namesOldNode(err, "pi") {
+		t.Errorf("got %v, want an error that names pi", err)
+	}
+	if epoch := c.up["linux"].Info().Map.Epoch; epoch != 1 {
+		t.Errorf("the map has epoch %d, want 1", epoch)
+	}
 }
 
 func TestOldRelease_ClientRefusesTheCluster(t *testing.T) {

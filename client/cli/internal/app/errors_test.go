@@ -14,6 +14,7 @@ import (
 	"testing"
 
 	"dht/client/internal/transport"
+	"dht/events"
 )
 
 // TestUserMessage checks that system errors are reported in plain words, without the name of the system call.
@@ -70,6 +71,15 @@ func TestOneLine_ManyErrors(t *testing.T) {
 		got := OneLine(errors.Join(err, fs.ErrClosed))
 		if got.Error() != want || !errors.Is(got, fs.ErrClosed) {
 			t.Errorf("got %q, want %q that wraps the last error", got, want)
+		}
+	}
+}
+
+// A service manager restarts a node until the other machines have been upgraded, but not until its file is corrected.
+func TestMarkPermanent(t *testing.T) {
+	for err, want := range map[error]bool{events.ErrConfig: true, events.ErrOldRelease: false} {
+		if got := ExitStatus(t.Context(), MarkPermanent(err)) == ExitConfig; got != want {
+			t.Errorf("%#v is permanent: got %t, want %t", err, got, want)
 		}
 	}
 }
