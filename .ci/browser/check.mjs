@@ -401,7 +401,8 @@ async function notShown(screen) {
 // manyNodes checks the layout with many nodes whose names and rules have the maximum length.
 async function manyNodes(screen) {
   const node = i => ({ name: `node-${i}-`.padEnd(63, 'n'), rule: `prefix "${'p'.repeat(120)}${i}"`, up: i > 2, full_disk: i === 10, pinned: true, keys: i, misplaced: 0, share: 0.1, expected: 0.1, bytes: 1, reads_per_s: 0, writes_per_s: 0, p50_us: 0, p99_us: 0 })
-  const status = { cluster: 'c'.repeat(63), epoch: 1, copies: 1, node: node(0).name, nodes: Array.from({ length: 12 }, (_, i) => node(i)) }
+  const verdict = { text: 'Some keys are unavailable.', available: false }
+  const status = { cluster: 'c'.repeat(63), epoch: 1, copies: 1, node: node(0).name, verdict, nodes: Array.from({ length: 12 }, (_, i) => node(i)) }
   await screen.page.route('**/v1/events', route => route.fulfill({ contentType: 'text/event-stream', body: `event: status\ndata: ${JSON.stringify(status)}\n\n` }))
   await screen.page.reload()
   await screen.card(node(11).name, 'up')
