@@ -26,6 +26,7 @@ type faultyDisk struct {
 	scanErr, reserveErr, voteErr, writeErr error
 
 	afterList func()
+	afterRead func() // called for each record of GetAll
 	purgeUpTo events.Version
 }
 
@@ -97,6 +98,9 @@ func (d *faultyDisk) GetAll(keys [][]byte, want func(i, size int) bool, each fun
 		}
 		r.Key = nil // the caller knows the key, and must not rely on it here
 		each(i, r, err)
+		if d.afterRead != nil {
+			d.afterRead()
+		}
 	})
 }
 
