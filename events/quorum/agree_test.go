@@ -100,6 +100,7 @@ func TestSettled(t *testing.T) {
 // A get without a quorum goes to each coordinator at most once, and the first answer is the outcome.
 func TestOperation_FallsBackToCoordinators(t *testing.T) {
 	const differ = "get linux+mac+android → linux found version=1, mac found version=2"
+	const linuxIsSilent = "get linux+mac+android → mac found version=1, android found version=2"
 	for _, tt := range []struct {
 		steps []string
 		want  error
@@ -108,6 +109,8 @@ func TestOperation_FallsBackToCoordinators(t *testing.T) {
 		{[]string{differ, "get linux → linux found version=2"}, nil},
 		{[]string{differ, "get linux → ", "get mac → mac found version=2"}, nil},
 		{[]string{differ, "get linux → ", "get mac → "}, events.ErrOwnerOffline},
+		{[]string{linuxIsSilent, "get mac → mac found version=2"}, nil},
+		{[]string{linuxIsSilent, "get mac → ", "get linux → linux found version=2"}, nil},
 	} {
 		q := quorum.Question{Op: events.OpGet, Nodes: nodes, Owners: nodes, Need: 2, Coordinators: nodes[:2]}
 		got := play(t, quorum.Begin(q, events.Request{}), tt.steps)
