@@ -3,8 +3,37 @@ package app
 import (
 	"errors"
 	"path"
+	"strings"
 	"testing"
+
+	"github.com/spf13/pflag"
 )
+
+func TestCommandLine_SelectsTheSameCluster(t *testing.T) {
+	const first, second = "nats://first.cluster.example.com:4222", "nats://second.cluster.example.com:4222"
+	t.Setenv("DHT_CONFIG", "")
+	t.Setenv(DNSVariable, "")
+	for _, tt := range []struct{ args, want string }{
+		{"--server nats://ada:secret@host", "-s nats://host"},
+		{"--server=" + first + "," + second, "-s " + first + " -s " + second},
+		{"-s " + first + "," + second, "-s " + first + " -s " + second},
+		{"--tcp host:7401 --dns 10.0.0.1", "--tcp host:7401 --dns 10.0.0.1"},
+	} {
+		a := App{Arguments: strings.Fields(tt.args)}
+		flags := pflag.NewFlagSet("dht", pflag.ContinueOnError)
+		a.Register(flags)
+		if err := flags.Parse(a.Arguments); err != nil {
+			t.Fatal(err)
+		}
+
+		if got := a.ErrorText(errors.New(a.CommandLine("dht drain mac"))); !strings.HasSuffix(got, " "+tt.want+" drain mac") {
+			t.Errorf("%s: got %q, want the flags %q", tt.args, got, tt.want)
+		}
+		if got := a.LocalCommandLine("dht node"); strings.Contains(got, "-") {
+			t.Errorf("%s: got %q, want no flags", tt.args, got)
+		}
+	}
+}
 
 func TestErrorText_CutsPartsOfAnArgument(t *testing.T) {
 	const arg = "first\nabc//defghijklmnopqrstuvwxyz0123456789\nconnection refused"

@@ -209,7 +209,7 @@ func TestNodeState(t *testing.T) {
 		{nodes{{Name: "pi", Up: true, Info: events.Info{UptimeMS: 2000}}}, "takes over"},
 		{nodes{{Name: "pi", Up: true, Info: events.Info{UnreadySubcode: events.SubcodeDataMissing}}}, "confirm-loss pi"},
 	} {
-		got, err := nodeState(c.nodes, "pi", time.Second)
+		got, err := nodeState(new(app.App), c.nodes, "pi", time.Second)
 		if err != nil {
 			got = err.Error()
 		}

@@ -272,7 +272,7 @@ func runProcess(ctx context.Context, a *app.App, p process, env []string, out io
 		return nil
 	}
 
-	advice := "start it again with: " + a.CommandLine(p.command)
+	advice := "start it again with: " + a.LocalCommandLine(p.command)
 	if cmd.ProcessState.ExitCode() == app.ExitConfig {
 		advice = "the same command would fail again, so follow its message above"
 	}
