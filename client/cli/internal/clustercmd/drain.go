@@ -63,6 +63,12 @@ func completeDrain(a *app.App, o changeOptions, nodes []client.NodeStatus, befor
 	if before.Index(o.removal.node) < 0 {
 		return named, nil // see resumeDrain
 	}
+
+	// Without a majority, any drain that is proposed below would fail too.
+	if advice := majorityAdvice(a, nodes, before); advice != "" && !o.dryRun {
+		return named, app.WithAdvice(fmt.Errorf("%w: nothing was changed", events.ErrOwnerOffline), advice)
+	}
+
 	after, refusal := o.removal.parse(named)
 	if refusal == nil && o.removal.copies == 0 && !o.dryRun {
 		refusal = checkConfinedNodesUp(nodes, before, after)
