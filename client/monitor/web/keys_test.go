@@ -257,6 +257,11 @@ func TestKeys_OwnerOffline(t *testing.T) {
 		{"DELETE", "/v1/keys/mirror", 503, events.ErrOwnerOffline},
 		{"GET", "/v1/explain/mirror", 200, ""},
 		{"GET", "/v1/keys?node=mac", 503, events.ErrOwnerOffline},
+		{"GET", "/v1/keys", 503, events.ErrOwnerOffline},
+		{"GET", "/v1/keys?delimiter=/", 503, events.ErrOwnerOffline},
+		{"GET", "/v1/keys?contains=m", 503, events.ErrOwnerOffline},
+		{"GET", "/v1/keys?node=linux", 200, ""},
+		{"GET", "/v1/keys?partial=maybe", 400, events.ErrBadRequest},
 		{"PUT", "/v1/keys/lamp", 200, ""},
 	} {
 		if g := p.request(tt.method, tt.path, nil); g.status != tt.status || g.code() != tt.code {
@@ -264,7 +269,7 @@ func TestKeys_OwnerOffline(t *testing.T) {
 		}
 	}
 	var list web.Listing
-	p.request("GET", "/v1/keys", nil).json(t, &list)
+	p.request("GET", "/v1/keys?partial=true", nil).json(t, &list)
 	if len(list.Keys) != 1 || len(list.Silent) != 1 || list.Silent[0].Node != "mac" || list.Silent[0].Code != events.ErrOwnerOffline {
 		t.Errorf("the listing is %+v, want one key, and mac offline", list)
 	}

@@ -18,7 +18,7 @@ import (
 type Listing struct {
 	Keys   []client.KeyReport `json:"keys"`
 	More   bool               `json:"more"`             // more keys follow: repeat the request with after
-	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing
+	Silent []Silent           `json:"silent,omitempty"` // nodes whose keys may be missing; only with partial=true
 
 	// Prefixes are like subdirectories. A key that has a delimiter after the requested prefix is not in Keys. Instead
 	// its beginning, up to and including that delimiter, is listed here once.
@@ -35,6 +35,12 @@ type Silent struct {
 	Failure
 }
 
+// err returns the error of a listing that lacks the node's keys.
+func (s Silent) err() error {
+	return fmt.Errorf("%w: the keys of %s would be missing (%s); to list the others, pass partial=true",
+		s.Code, s.Node, strings.TrimPrefix(s.Error, s.Code.Error()+": "))
+}
+
 const (
 	defaultPage   = 100
 	maxPage       = 1000
@@ -43,9 +49,10 @@ const (
 
 // list serves GET /v1/keys.
 func (s *site) list(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "delimiters", "contains")
+	values, err := query(r, "node", "prefix", "after", "limit", "delimiter", "delimiters", "contains", "partial")
 	limit, errLimit := limitOf(values)
-	if err = cmp.Or(err, errLimit); err != nil {
+	allowPartial, errPartial := boolOf(values, "partial")
+	if err = cmp.Or(err, errLimit, errPartial); err != nil {
 		fail(w, err)
 		return
 	}
@@ -67,6 +74,9 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 	listing := client.Listing{Node: values.Get("node"), Once: values.Get("node") == "",
 		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit}
 	page, err := s.listPage(r.Context(), listing, values)
+	if err == nil && len(page.Silent) > 0 && !allowPartial {
+		err = page.Silent[0].err()
+	}
 	if err != nil {
 		fail(w, err)
 		return
