@@ -37,12 +37,12 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
 	"dht/configs"
 	"dht/events"
-	"dht/events/util/textfile"
 	"dht/nodes/access"
 	"dht/nodes/settings"
 )
@@ -68,20 +68,15 @@ type State struct {
 // Load reads the state in a data directory. It is empty if there is no file.
 func Load(dir string) (s State, err error) {
 	file := filepath.Join(dir, FileName)
-	text, err := configs.ReadText(file)
+	text, err := os.ReadFile(file) // whatever Save has written must load, so the size limit of other files does not apply
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return State{}, nil
-	case errors.Is(err, textfile.ErrNUL):
-		// The node writes this file itself, so advice on encodings would mislead.
-		err = errors.New("it has a NUL byte")
 	case err != nil:
-		return State{}, fmt.Errorf("read the settings: %w", err)
-	default:
-		err = json.Unmarshal(text, &s)
+		return State{}, fmt.Errorf("read the settings: %w", configs.InWords(file, err))
 	}
 
-	if err != nil {
+	if err := json.Unmarshal(text, &s); err != nil {
 		return State{}, fmt.Errorf("%w: %s is damaged (%v): delete it, and the node fetches the settings from the others",
 			events.ErrConfig, file, err)
 	}

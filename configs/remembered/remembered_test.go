@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +38,19 @@ func TestDialable(t *testing.T) {
 		if got := strings.NewReplacer("nats://10.0.0.", "", ":4222", "").Replace(servers); got != want {
 			t.Errorf("a file of epoch %d: servers = %s, want hosts %s", epoch, servers, want)
 		}
+	}
+}
+
+// The settings of a few thousand users are larger than a file that people write may be.
+func TestLoad_LargeFile(t *testing.T) {
+	dir := t.TempDir()
+	saved := remembered.State{Members: slices.Repeat([]string{"a-member"}, configs.MaxFile/8)}
+	if err := saved.Save(dir); err != nil {
+		t.Fatal(err)
+	}
+
+	if got, err := remembered.Load(dir); err != nil || len(got.Members) != len(saved.Members) {
+		t.Errorf("got %d members (%v), want %d", len(got.Members), err, len(saved.Members))
 	}
 }
 
