@@ -44,7 +44,8 @@ with a space.
 
 If stdin is not a terminal, its lines run as a script. A line that begins with
 # is a comment. A failed line is reported with its number and the script
-continues; the exit status is that of the first failure.`
+continues; the exit status is that of the first failure. A quote that is not
+closed on its line ends the script.`
 
 const shellExample = `  dht shell
   printf 'put greeting hello\nget greeting\n' | dht shell`
