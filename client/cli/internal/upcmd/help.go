@@ -11,10 +11,11 @@ deletes nothing; to carry keys over, use dht dump and dht load. If another
 program uses one of the example's ports, the nodes use higher ones. Your other
 commands find the running example automatically.
 
-If the current directory has a Procfile and no cluster file is named, the
-processes of the Procfile run instead. Like foreman, the command reads .env
-beside the Procfile, and gives each process a PORT (5000, 5100 and so on),
-which nodes ignore. At a terminal, each process's stdin stays open and empty.
+If the current directory has a Procfile that runs dht node, and no cluster file
+is named, the processes of the Procfile run instead; -f runs any Procfile. Like
+foreman, the command reads .env beside the Procfile, and gives each process a
+PORT (5000, 5100 and so on), which nodes ignore. At a terminal, each process's
+stdin stays open and empty.
 
 With NAME arguments, only those processes start. If one process exits, the
 others keep running.`

@@ -43,3 +43,19 @@ func TestProcess_Node(t *testing.T) {
 		}
 	}
 }
+
+func TestStartsNode(t *testing.T) {
+	for procfile, want := range map[string]bool{
+		"web: npm start\r\nstore: dht node pi\r\n":         true,
+		"store: dht node":                                  true,
+		"store: dht node --redis 127.0.0.1:6379":           true,
+		"release: rake db:migrate\nweb: node server.js":    false,
+		"web: dht run --prefix blog/ -- node server.js":    false,
+		"web: npm start\n# store: dht node pi":             false,
+		"web: cd dht-demo && npm start\nlog: dht nodes -q": false,
+	} {
+		if got := startsNode(procfile); got != want {
+			t.Errorf("%q: got %v, want %v", procfile, got, want)
+		}
+	}
+}

@@ -10,7 +10,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -84,9 +86,7 @@ func reportDroppedLines(w io.Writer, n int) {
 // file.
 func listProcesses(ctx context.Context, a *app.App, procfile string, names []string) (list []process, err error) {
 	if procfile == "" && !a.ConfigGiven() {
-		if _, err := os.Stat("Procfile"); err == nil {
-			procfile = "Procfile"
-		}
+		procfile = findProcfile(a)
 	}
 
 	if procfile != "" {
@@ -98,6 +98,21 @@ func listProcesses(ctx context.Context, a *app.App, procfile string, names []str
 		return nil, err
 	}
 	return selectProcesses(list, names)
+}
+
+// findProcfile returns the Procfile of the current directory if it starts a node, and otherwise "". Many applications
+// have one for another process manager, and somebody who only wants nodes must not run its migrations.
+func findProcfile(a *app.App) string {
+	const name = "Procfile"
+	text, err := configs.ReadText(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return ""
+	}
+	if err == nil && !startsNode(string(text)) { // loadProcfile reports any other error
+		a.Notef("The Procfile here starts no node, and is ignored. To run it, use dht up -f Procfile.")
+		return ""
+	}
+	return name
 }
 
 // exampleByDefault matches the beginning of a Procfile command that runs the built-in example cluster, unless
@@ -207,28 +222,15 @@ func runAll(ctx context.Context, a *app.App, list []process, copies events.Copie
 	return app.OneLine(failure)
 }
 
-// childEnv returns the environment for the processes. It puts this binary first on PATH as dht, selects text logs, and
+// childEnv returns the environment for the processes. It makes this binary the dht on PATH, selects text logs, and
 // passes on the cluster file. remove deletes any temporary files, and must be called even after an error.
 func childEnv(a *app.App) (env []string, remove func(), err error) {
-	remove = func() {}
-	self, err := os.Executable()
+	path, remove, err := childPath()
 	if err != nil {
-		return nil, remove, fmt.Errorf("find this program: %w", err)
+		return nil, remove, err
 	}
 
-	// A program with another name, such as a test binary, needs a directory in which it is called dht.
-	dir := filepath.Dir(self)
-	if name := filepath.Base(self); name != "dht" && name != "dht.exe" {
-		if dir, err = os.MkdirTemp("", "dht-up-"); err == nil {
-			remove = func() { _ = os.RemoveAll(dir) }
-			err = proc.InstallAsDHT(self, dir)
-		}
-		if err != nil {
-			return nil, remove, fmt.Errorf("put dht on the PATH of the Procfile: %w", err)
-		}
-	}
-
-	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+	env = append(os.Environ(), a.LogFormatEnv(), "PATH="+path)
 	if a.DNS != "" {
 		env = append(env, app.DNSVariable+"="+a.DNS)
 	}
@@ -241,6 +243,44 @@ func childEnv(a *app.App) (env []string, remove func(), err error) {
 		return nil, remove, fmt.Errorf("find cluster file: %w", err)
 	}
 	return append(env, "DHT_CONFIG="+config), remove, nil
+}
+
+// childPath returns a PATH on which dht is this binary, and any other program is the one that the user's shell finds.
+// So the binary's own directory must not come first: /usr/bin would hide a virtual environment.
+func childPath() (path string, remove func(), err error) {
+	const separator = string(os.PathListSeparator)
+	path = os.Getenv("PATH")
+	remove = func() {}
+	self, err := os.Executable()
+	if err != nil {
+		return "", remove, fmt.Errorf("find this program: %w", err)
+	}
+
+	found, err := exec.LookPath("dht")
+	isNamedDHT := filepath.Base(self) == "dht" || filepath.Base(self) == "dht.exe"
+	switch {
+	case err == nil && isSameFile(found, self):
+		return path, remove, nil
+	case errors.Is(err, exec.ErrNotFound) && isNamedDHT:
+		return path + separator + filepath.Dir(self), remove, nil
+	}
+
+	// This binary has another name, or another dht would hide it.
+	dir, err := os.MkdirTemp("", "dht-up-")
+	if err == nil {
+		remove = func() { _ = os.RemoveAll(dir) }
+		err = proc.InstallAsDHT(self, dir)
+	}
+	if err != nil {
+		return "", remove, fmt.Errorf("put dht on the PATH of the Procfile: %w", err)
+	}
+	return dir + separator + path, remove, nil
+}
+
+func isSameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }
 
 // runProcess runs one process. An exit after ctx is done is not an error.
