@@ -76,14 +76,15 @@ KiB. The command needs the bus, so it does not work with --tcp.
 With --exec, CMD runs in the system shell for each change, one at a time and in
 order. Its stdin is the value of a put, of any size. Its environment has:
 
-  DHT_EVENT     put, delete or expire. Without a key: current, behind, or
-                lost if changes may have been missed
+  DHT_EVENT     put, delete or expire. Only if --on names them, and without a
+                key: current, behind, or lost if changes may have been missed
   DHT_KEY       the key, unless it contains a NUL byte or is not UTF-8
   DHT_KEY64     the key in base64
   DHT_VERSION   the version
 
-Without --on, CMD runs for all events, and its stdin is empty for all but put.
-If CMD fails, the watch stops with its exit status.
+Its stdin is empty for all events but put. With --current, CMD also runs for
+the keys that have changed during an outage. If CMD fails, the watch stops with
+its exit status.
 
 With --output, the value of KEY is written to FILE at the start and after each
 put. That implies --current. FILE is replaced atomically, and keeps its mode and
@@ -93,5 +94,5 @@ For the details, see docs/reference/locks-and-watches.md.`
 const watchExample = `  dht watch user/
   dht watch config/ --current --values
   dht watch --key config/app --output app.conf --exec ./reload.sh
-  dht watch config/ --current --on put,delete,expire --exec ./on-change.sh
+  dht watch config/ --current --exec ./on-change.sh
   dht watch config/ --json | jq -r --unbuffered .key`
