@@ -10,6 +10,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/monitor"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/events/util/shellword"
@@ -65,8 +66,8 @@ func completeDrain(a *app.App, o changeOptions, nodes []client.NodeStatus, befor
 	}
 
 	// Without a majority, any drain that is proposed below would fail too.
-	if advice := majorityAdvice(a, nodes, before); advice != "" && !o.dryRun {
-		return named, app.WithAdvice(fmt.Errorf("%w: nothing was changed", events.ErrOwnerOffline), advice)
+	if err := checkMajority(a, nodes, before, o.removal.node); err != nil && !o.dryRun {
+		return named, err
 	}
 
 	after, refusal := o.removal.parse(named)
@@ -91,6 +92,26 @@ func completeDrain(a *app.App, o changeOptions, nodes []client.NodeStatus, befor
 	}
 	return named, fmt.Errorf("%w\nto remove %s all the same, run: %s", refusal, full.node,
 		a.CommandLine(o.drainCommand(full)))
+}
+
+// checkMajority returns an error, with the steps that lead on, if too few nodes of m are up to drain node.
+func checkMajority(a *app.App, nodes []client.NodeStatus, m *placement.Map, node string) error {
+	advice := majorityAdvice(a, nodes, m)
+	if advice == "" {
+		return nil
+	}
+
+	if config, err := a.LoadConfig(); err == nil && config.TLS != "" {
+		if _, err := setup.ReadCA(config); err != nil {
+			advice += "\nif the lost machine had the CA key, run dht recover before that"
+		}
+	}
+	if drain := monitor.DrainOfTwo(nodes, node); drain != "" && !statusOf(nodes, node).Up {
+		advice += "\nto go on without " + node + ", run the dht join that the invitation prints in another terminal, " +
+			"and then " + a.CommandLine(drain)
+	}
+	return app.WithAdvice(fmt.Errorf("%w: nothing was changed", events.ErrOwnerOffline),
+		"a change needs a majority, so "+advice)
 }
 
 // drainCommand returns the command line for r, with the other flags of o.

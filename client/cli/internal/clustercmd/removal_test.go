@@ -2,9 +2,12 @@ package clustercmd
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
@@ -161,5 +164,30 @@ func TestKeysAtStake_BesideAPrefix(t *testing.T) {
 	}
 	if got := keysAtStake(nodes, []string{"c"}); got != "about 10 keys" {
 		t.Errorf("got %q", got)
+	}
+}
+
+// Only a machine without the CA key may have to replace that before it can invite another.
+func TestCheckMajority_LostCAKey(t *testing.T) {
+	m := withRules(t, 2, "otherwise,otherwise")
+	nodes := inStates(m, "up down")
+	dir := t.TempDir()
+	file := filepath.Join(dir, "cluster.toml")
+	text := "name = 'home'\nepoch = 1\ntls = 'tls'\n[[node]]\nname = 'a'\nrule = 'otherwise'\nbus = '127.0.0.1:4222'\n"
+	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	a := new(app.App)
+	a.SetConfig(file)
+
+	if err := checkMajority(a, nodes, m, "b"); !strings.Contains(app.UserMessage(err), "run dht recover") {
+		t.Errorf("without the CA key: got %v, want the advice to recover", err)
+	}
+
+	if err := os.CopyFS(dir, fstest.MapFS{"tls/ca.key": {}, "tls/ca.pem": {}}); err != nil {
+		t.Fatal(err)
+	}
+	if err := checkMajority(a, nodes, m, "b"); err == nil || strings.Contains(app.UserMessage(err), "dht recover") {
+		t.Errorf("with the CA key: got %v, want an error without the advice to recover", err)
 	}
 }
