@@ -35,10 +35,14 @@ type Silent struct {
 	Failure
 }
 
-// err returns the error of a listing that lacks the node's keys.
-func (s Silent) err() error {
-	return fmt.Errorf("%w: the keys of %s would be missing (%s); to list the others, pass partial=true",
-		s.Code, s.Node, strings.TrimPrefix(s.Error, s.Code.Error()+": "))
+// partialError returns the error of a listing that may lack the keys of some nodes. It has the code of the first.
+func partialError(silent []Silent) error {
+	var causes []string
+	for _, s := range silent {
+		causes = append(causes, strings.TrimPrefix(s.Error, s.Code.Error()+": "))
+	}
+	return fmt.Errorf("%w: %s; keys may be missing: to list the others, pass partial=true",
+		silent[0].Code, strings.Join(causes, ", "))
 }
 
 const (
@@ -75,7 +79,7 @@ func (s *site) list(w http.ResponseWriter, r *http.Request) {
 		Prefix: prefix, After: []byte(values.Get("after")), Limit: limit}
 	page, err := s.listPage(r.Context(), listing, values)
 	if err == nil && len(page.Silent) > 0 && !allowPartial {
-		err = page.Silent[0].err()
+		err = partialError(page.Silent)
 	}
 	if err != nil {
 		fail(w, err)
