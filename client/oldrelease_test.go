@@ -87,7 +87,10 @@ func TestOldRelease_MemberStopsTheOthers(t *testing.T) {
 	// The status has it as running.
 	status, err := cl.Status(t.Context())
 	if err != nil || !status[2].Up || status[2].Info.UnreadySubcode != events.SubcodeOldRelease {
-		t.Errorf("status: got %+v, %v; want android up and too old", status, err)
+		t.Fatalf("status: got %+v, %v; want android up and too old", status, err)
+	}
+	if info := status[2].Info; !info.Filling || !info.Unavailable || info.Health != events.HealthNotServing || info.Unready == "" {
+		t.Errorf("status: got %+v, want android not serving", info)
 	}
 
 	// No node starts.
