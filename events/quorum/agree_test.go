@@ -100,6 +100,7 @@ func TestSettled(t *testing.T) {
 // A get without a quorum goes to each coordinator at most once, and the first answer is the outcome.
 func TestOperation_FallsBackToCoordinators(t *testing.T) {
 	const differ = "get linux+mac+android → linux found version=1, mac found version=2"
+	const othersRefuse = "get linux+mac+android → mac busy intent, android busy intent"
 	const linuxIsSilent = "get linux+mac+android → mac found version=1, android found version=2"
 	for _, tt := range []struct {
 		steps []string
@@ -109,6 +110,7 @@ func TestOperation_FallsBackToCoordinators(t *testing.T) {
 		{[]string{differ, "get linux → linux found version=2"}, nil},
 		{[]string{differ, "get linux → ", "get mac → mac found version=2"}, nil},
 		{[]string{differ, "get linux → ", "get mac → "}, events.ErrOwnerOffline},
+		{[]string{othersRefuse, "get linux → linux found version=2"}, nil},
 		{[]string{linuxIsSilent, "get mac → mac found version=2"}, nil},
 		{[]string{linuxIsSilent, "get mac → ", "get linux → linux found version=2"}, nil},
 	} {
