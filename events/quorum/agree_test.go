@@ -101,6 +101,7 @@ func TestSettled(t *testing.T) {
 func TestOperation_FallsBackToCoordinators(t *testing.T) {
 	const differ = "get linux+mac+android → linux found version=1, mac found version=2"
 	const othersRefuse = "get linux+mac+android → mac busy intent, android busy intent"
+	const keyIsLocked = "get linux+mac+android → mac busy locked, android busy locked"
 	const linuxIsSilent = "get linux+mac+android → mac found version=1, android found version=2"
 	for _, tt := range []struct {
 		steps []string
@@ -111,6 +112,7 @@ func TestOperation_FallsBackToCoordinators(t *testing.T) {
 		{[]string{differ, "get linux → ", "get mac → mac found version=2"}, nil},
 		{[]string{differ, "get linux → ", "get mac → "}, events.ErrOwnerOffline},
 		{[]string{othersRefuse, "get linux → linux found version=2"}, nil},
+		{[]string{keyIsLocked, "get mac → mac found version=2"}, nil},
 		{[]string{linuxIsSilent, "get mac → mac found version=2"}, nil},
 		{[]string{linuxIsSilent, "get mac → ", "get linux → linux found version=2"}, nil},
 	} {

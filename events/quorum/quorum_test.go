@@ -66,6 +66,9 @@ func answers(text string) (list []events.Answer) {
 				a.Bytes = 1
 			case "expired":
 				a.Expires = 1
+			case "locked":
+				a.Code = events.ErrBusy
+				a.Subcode = events.SubcodeKeyLocked
 			case "intent":
 				a.Code = events.ErrBusy
 			default:
