@@ -68,7 +68,8 @@ type State struct {
 // Load reads the state in a data directory. It is empty if there is no file.
 func Load(dir string) (s State, err error) {
 	file := filepath.Join(dir, FileName)
-	text, err := os.ReadFile(file) // whatever Save has written must load, so the size limit of other files does not apply
+	// Whatever Save has written must load, so the size limit of other files does not apply.
+	text, err := os.ReadFile(file)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return State{}, nil
