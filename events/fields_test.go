@@ -93,7 +93,7 @@ func TestDecodeRequestsOf(t *testing.T) {
 		rejected string // the field named in the error; empty if the request is valid
 	}{
 		{events.OpPut, `"key":"a","value":"v","expires":1,"level":"all",` + v + "," + common, ""},
-		{events.OpPut, `"key":"a","to":"mac","quiet":true`, ""},
+		{events.OpPut, `"key":"a","value":"v","to":"mac","quiet":true`, ""},
 		{events.OpGet, `"key":"a","quiet":true`, "quiet"},
 		{events.OpGet, `"key":"a","until":"` + version.String() + `"`, "until"},
 		{events.OpAccept, `"key":"a","until":"` + version.String() + `"`, "until"},
@@ -103,7 +103,7 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpPut, `"key":"a","update":"set"`, "update"},
 		{events.OpPut, `"key":"a","if":"absent"`, "if"},
 		{events.OpPut, `"key":"a","keep":false`, "keep"},
-		{events.OpPut, `"key":"a","limit":null,"if":null`, ""},
+		{events.OpPut, `"key":"a","value":"v","limit":null,"if":null`, ""},
 		{events.OpGet, `"key":"a","level":"one",` + common, ""},
 		{events.OpGet, `"key":"a","size":0`, ""},
 		{events.OpPut, `"key":"a","update":"read","head":true,"limit":9`, ""},
@@ -126,7 +126,7 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpWatch, `"limit":1`, ""},
 		{events.OpWatch, `"key":"a"`, "key"},
 		{events.OpUpdate, `"key":"a","update":"set","value":"v","if":"absent","old":true,"expires":1,"settled":true,` + common, ""},
-		{events.OpUpdate, `"key":"a","update":"set","keep":true`, ""},
+		{events.OpUpdate, `"key":"a","update":"set","value":"v","keep":true`, ""},
 		{events.OpUpdate, `"key":"a","update":"set","keep":true,"expires":1`, "expires"},
 		{events.OpUpdate, `"key":"a","update":"set",` + v, "version"},
 		{events.OpUpdate, `"key":"a","update":"set","other":"b"`, "other"},
@@ -225,5 +225,34 @@ func TestRequest_ExpiredRoundTrip(t *testing.T) {
 	message := events.AppendRequests(nil, events.Request{Key: []byte("a"), Expired: version})
 	if got, err := events.DecodeRequestsOf(events.OpAccept, message); err != nil || got[0].Expired != version {
 		t.Errorf("%s: got %+v, %v", message, got, err)
+	}
+}
+
+func TestDecodeRequestsOf_NeedsAValue(t *testing.T) {
+	own := string(events.AppendRequests(nil, events.Request{Key: []byte("a")}))
+	for _, tt := range []struct {
+		op       events.Op
+		message  string
+		accepted bool
+	}{
+		{events.OpPut, `{"key":"a"}`, false},
+		{events.OpPut, `{"key":"a"}` + "\n", false},
+		{events.OpPut, `{"key":"a","size":1}` + "\nv" + `{"key":"b"}`, false},
+		{events.OpUpdate, `{"key":"a","update":"set"}`, false},
+		{events.OpPut, `{"key":"a","value":""}`, true},
+		{events.OpPut, `{"key":"a","value64":""}`, true},
+		{events.OpPut, `{"key":"a","size":0}`, true},
+		{events.OpPut, `{"key":"a"}` + "\nv", true},
+		{events.OpPut, `{"key":"a","map":"1-72799e2793c6f02d"}`, true},
+		{events.OpPut, `{"key":"a","update":"read"}`, true},
+		{events.OpPut, own, true},
+		{events.OpUpdate, `{"key":"a","update":"delete"}`, true},
+		{events.OpDelete, `{"key":"a"}`, true},
+	} {
+		_, err := events.DecodeRequestsOf(tt.op, []byte(tt.message))
+		isRefused := errors.Is(err, events.ErrBadRequest) && strings.Contains(err.Error(), "has no value")
+		if (err == nil) != tt.accepted || isRefused == tt.accepted {
+			t.Errorf("%s %q: got %v, want accepted = %v", tt.op, tt.message, err, tt.accepted)
+		}
 	}
 }

@@ -26,8 +26,8 @@ func TestRequests_Text(t *testing.T) {
 			t.Errorf("NextRequest(%q): got key %q, rest %q, %v", message, r.Key, rest, err)
 		}
 	}
-	written := string(events.AppendRequests(nil, events.Request{Key: []byte("a\"\\/\n\b\x00\x7fé\u2028<")}))
-	if want := "{\"key\":\"a\\\"\\\\/\\n\\u0008\\u0000\x7fé\u2028<\"}"; written != want {
+	written := string(events.AppendRequests(nil, events.Request{Key: []byte("a\"\\/\n\b\x00\x7fé\u2028<"), Value: []byte("v")}))
+	if want := "{\"key\":\"a\\\"\\\\/\\n\\u0008\\u0000\x7fé\u2028<\",\"size\":1}\nv"; written != want {
 		t.Errorf("got %s, want %s", written, want)
 	}
 }

@@ -99,7 +99,8 @@ func expiry(p *probe) {
 // deadlineAndMap checks that a deadline on the sender's wall clock is ignored, and that a wrong map ID is rejected.
 func deadlineAndMap(p *probe) {
 	for _, deadline := range []int64{1, p.cluster.Now().Add(time.Minute).UnixMilli(), -7_425_375_391_950} {
-		reply, err := p.path.Ask(p.Context(), "android", events.OpPut, fmt.Appendf(nil, `{"key":"a1","deadline":%d}`, deadline))
+		put := fmt.Appendf(nil, `{"key":"a1","value":"v","deadline":%d}`, deadline)
+		reply, err := p.path.Ask(p.Context(), "android", events.OpPut, put)
 		if err != nil || !strings.Contains(string(reply), `"stored"`) {
 			p.Errorf("put with deadline %d: got %q, %v; want stored", deadline, reply, err)
 		}

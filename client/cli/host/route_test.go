@@ -35,7 +35,7 @@ func TestAnswerEvent_NamesTheRoute(t *testing.T) {
 		} {
 			// Events of earlier steps may still arrive.
 			for seen := false; !seen; {
-				if _, err := p.conn.Request(step.subject, []byte("{"+step.fields+"}"), needs.Patience); err != nil {
+				if _, err := p.conn.Request(step.subject, []byte("{"+step.fields+"}\nv"), needs.Patience); err != nil {
 					t.Fatal(err)
 				}
 				m, err := answers.NextMsg(needs.Patience)
@@ -71,7 +71,7 @@ func TestAccess_MonitorBySubject(t *testing.T) {
 	writing.Go(func() {
 		for again := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-again.C {
 			for _, route := range []string{"put", "any.put", "node.linux.put"} {
-				_ = alice.conn.Publish("dht.user.alice."+route, []byte(`{"key":"alice/dht.`+route+`"}`))
+				_ = alice.conn.Publish("dht.user.alice."+route, []byte(`{"key":"alice/dht.`+route+`","value":"v"}`))
 			}
 		}
 	})
