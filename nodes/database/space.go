@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+
+	"dht/events"
 )
 
 // Space is the key prefix of one application. The application sees the keys under that prefix as a Redis server of its
@@ -122,4 +124,17 @@ func (db DB) Names(keys [][]byte) [][]byte {
 		names[i] = bytes.TrimPrefix(key, prefix)
 	}
 	return names
+}
+
+// ReservedPrefix is what the keys of all databases begin with, except those of database 0 outside a space.
+const ReservedPrefix = "redis-"
+
+// NamesDatabases reports whether prefix singles out keys of numbered databases or applications.
+func NamesDatabases(prefix []byte) bool {
+	return bytes.HasPrefix(prefix, []byte(commonPrefix)) || bytes.HasPrefix(prefix, []byte(spacePrefix))
+}
+
+// Last returns the last possible key of db in byte order.
+func (db DB) Last() []byte {
+	return append(db.Prefix(), bytes.Repeat([]byte{0xff}, events.MaxKey-len(db.Prefix()))...)
 }

@@ -70,7 +70,7 @@ func TestLimitedUser_SeesNothingOfOthers(t *testing.T) {
 		admin, alice *rawClient
 		commands     [][2]string // each with a text that only the admin may see
 	}{
-		{admin, alice, [][2]string{{"INFO", "keys=1"}, {"INFO", "dht_keys:1"}, {"INFO all", "cmdstat_mset"},
+		{admin, alice, [][2]string{{"INFO keyspace", "keys=3"}, {"INFO", "dht_keys:1"}, {"INFO all", "cmdstat_mset"},
 			{"DHT info", `"keys":1`}, {"DHT NODE mac info", `"keys":1`}, {`DHT NODE android keys '{"prefix":"a"}'`, "bob"}}},
 		{multiplexed(login("admin")), multiplexed(login("alice")), [][2]string{{`1 info ""`, `"keys":1`},
 			{`2 info "" mac`, `"keys":1`}, {`3 keys '{"prefix":"a"}' android`, "bob"}}},

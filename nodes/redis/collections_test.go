@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"dht/events"
 	"dht/events/collection"
 	"dht/nodes/nodetest"
 	"dht/nodes/redis/redistest"
@@ -45,11 +46,34 @@ func TestCollections_AreOrdinaryValues(t *testing.T) {
 	v.want("ZRANK zset b", ":1\r\n")
 	v.want("OBJECT ENCODING zset", "$8\r\nlistpack\r\n")
 	v.want("HSET hash a 1", ":1\r\n")
-	v.want("COPY hash string", ":1\r\n")
-	v.do("APPEND string x")
+	v.want(`SET string '{"$dht":"hash","value":{"a":"1"}}x'`, "+OK\r\n")
 	for _, kind := range []string{"string", "hash", "set", "zset"} {
 		v.want("TYPE "+kind, "+"+kind+"\r\n")
 		v.want("SCAN 0 COUNT 100 TYPE "+kind, fmt.Sprintf("*2\r\n$1\r\n0\r\n*1\r\n$%d\r\n%s\r\n", len(kind), kind))
+	}
+}
+
+func TestCollections_AreNotEditedAsStrings(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		all := clusterOf(t, copies)
+		connect(t, all.addr("linux")).expect(t, "HSET hash a 1", ":1", `SET json '{"a":1}'`, "+OK")
+
+		for _, node := range []string{"linux", "mac", "android"} {
+			connect(t, all.addr(node)).expect(t,
+				"APPEND hash x", "-WRONGTYPE",
+				"SETRANGE hash 0 x", "-WRONGTYPE",
+				"SETBIT hash 0 1", "-WRONGTYPE",
+				"BITFIELD hash SET u8 0 1", "-WRONGTYPE",
+				`EVAL "return redis.call('APPEND', KEYS[1], 'x')" 1 hash`, "-WRONGTYPE",
+				"MULTI", "+OK",
+				"APPEND hash x", "+QUEUED",
+				"HINCRBY hash n 0", "+QUEUED",
+				"EXEC", "*2 -WRONGTYPE Operation against a key holding the wrong kind of value :0",
+				"HGET hash a", "$1 1",
+			)
+		}
+		connect(t, all.addr("mac")).expect(t, "APPEND json x", ":8")
 	}
 }
 

@@ -14,12 +14,15 @@ import (
 // and INCRBYFLOAT, and the subcommands of OBJECT and MEMORY.
 
 // modify atomically replaces the value of the command's key with the result of change, and then calls reply. The key
-// keeps its expiry time. If change returns nil, nothing is written.
+// keeps its expiry time. If change returns nil, nothing is written. It refuses a collection.
 func (env *Env) modify(c *Call, change func(current []byte) (next []byte, err error), reply func()) error {
 	return env.Executor.Atomically(c, c.Args[1:2], func() error {
 		current, err := env.do(events.OpGet, events.Request{Key: c.Args[1]})
 		if err != nil {
 			return err
+		}
+		if env.kindOf(current.Value) != collection.String {
+			return errWrongType
 		}
 
 		next, err := change(valueOrNil(current))
