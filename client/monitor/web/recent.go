@@ -113,10 +113,11 @@ func (b Burst) decode() (client.Burst, error) {
 
 // recentChanges serves GET /v1/changes.
 func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
-	values, err := query(r, "prefix", "since", "limit", "expiring", "mistakes")
+	values, err := query(r, "prefix", "since", "limit", "expiring", "mistakes", "partial")
 	options, errOptions := recentOptions(values)
 	withMistakes, errMistakes := boolOf(values, "mistakes")
-	if err = cmp.Or(err, errOptions, errMistakes); err != nil {
+	allowPartial, errPartial := boolOf(values, "partial")
+	if err = cmp.Or(err, errOptions, errMistakes, errPartial); err != nil {
 		fail(w, err)
 		return
 	}
@@ -125,6 +126,11 @@ func (s *site) recentChanges(w http.ResponseWriter, r *http.Request) {
 	options.MaxBytes = s.changesBytes / maxScans
 	s.replyAfterScan(w, r, func() (any, error) {
 		list, err := s.Client.RecentChanges(r.Context(), options)
+		if len(list.Needed) > 0 && !allowPartial {
+			node := list.Needed[0]
+			return nil, fmt.Errorf("the changes on %s would be missing: %w; to list the others, pass partial=true",
+				node, list.Missing[node])
+		}
 		if !withMistakes {
 			list.Mistakes = nil
 		}
@@ -198,5 +204,9 @@ func (s *site) replyAfterScan(w http.ResponseWriter, r *http.Request, scan func(
 
 	// From here on, the server waits for the client.
 	connectionOf(r).markProgress()
-	reply(w, http.StatusOK, result)
+	status := http.StatusOK
+	if restored, ok := result.(RestoreResult); ok && restored.Code != "" { // the failure has the counts too
+		status = restored.Code.HTTPStatus()
+	}
+	reply(w, status, result)
 }

@@ -52,9 +52,10 @@ func TestRestore_WritesOnlyWhatWasPreviewed(t *testing.T) {
 		want[key] = "new"
 	}
 	var result web.RestoreResult
-	p.request("POST", apply, nil).json(t, &result)
-	if result.Restored != 1 || result.Conflicts != 1 || result.Error == "" {
-		t.Errorf("result: %+v, want one restored and one conflict", result)
+	applied := p.request("POST", apply, nil)
+	applied.json(t, &result)
+	if applied.status != http.StatusConflict || result.Restored != 1 || result.Conflicts != 1 || result.Error == "" {
+		t.Errorf("result: %d %+v, want 409, one restored and one conflict", applied.status, result)
 	}
 	for key, value := range want {
 		if g := p.request("GET", "/v1/keys/"+key, nil); string(g.body) != value {

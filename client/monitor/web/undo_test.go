@@ -3,6 +3,7 @@ package web_test
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 	"testing"
@@ -73,8 +74,11 @@ func TestRestore_UndoOfAnIncompleteEntry(t *testing.T) {
 	}
 
 	cluster.Nodes[1].Stop()
+	if g := p.request("GET", "/v1/changes", nil); g.status != http.StatusServiceUnavailable {
+		t.Errorf("without partial: %d %s, want 503", g.status, g.body)
+	}
 	var list web.RecentChanges
-	p.request("GET", "/v1/changes?mistakes=true", nil).json(t, &list)
+	p.request("GET", "/v1/changes?mistakes=true&partial=true", nil).json(t, &list)
 	if len(list.Mistakes) != 1 {
 		t.Fatalf("got %+v, want one mistake", list)
 	}
@@ -89,5 +93,24 @@ func TestRestore_UndoOfAnIncompleteEntry(t *testing.T) {
 		if !strings.Contains(preview.Incomplete, "may be incomplete without the history of") {
 			t.Errorf("got %s, want a warning", reply.body)
 		}
+	}
+}
+
+func TestChanges_NeedNoSpareOwner(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	cluster := dhttest.NewCluster(t, 3, dhttest.Copies(3), func(c *configs.Config) { c.History = time.Hour })
+	c := cluster.Client()
+	p := newPage(t, func(b *web.Backend) { b.Client = c })
+	_, err := c.Checkpoint(t.Context())
+	must(t, err)
+	p.request("PUT", "/v1/keys/k?level=all", []byte("v"))
+
+	cluster.Nodes[2].Stop()
+	var list web.RecentChanges
+	g := p.request("GET", "/v1/changes", nil)
+	if g.json(t, &list); g.status != http.StatusOK || len(list.Bursts) != 1 {
+		t.Errorf("got %d %s, want the change", g.status, g.body)
 	}
 }

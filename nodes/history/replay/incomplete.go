@@ -8,6 +8,7 @@ import (
 
 	"dht/events"
 	"dht/events/util/prose"
+	"dht/nodes/history"
 	"dht/nodes/placement"
 )
 
@@ -21,11 +22,7 @@ func (s *recentScan) incomplete(author events.Author, from, to int64) error {
 		return nil
 	}
 
-	// A node counts only if it could own a key with the searched prefix then, and too few other owners have answered.
-	nodes := slices.Sorted(maps.Keys(absent))
-	if used, err := placement.ParseAll(mapsDuring(s.layouts(), from, to)); err == nil && len(used) > 0 {
-		nodes = used[0].Needs(s.options.Prefix, used[1:]).Blocking(nodes)
-	}
+	nodes := neededNodes(s.layouts(), from, to, s.options.Prefix, absent)
 	if len(nodes) == 0 {
 		return nil
 	}
@@ -39,6 +36,21 @@ func (s *recentScan) incomplete(author events.Author, from, to int64) error {
 		}
 	}
 	return fmt.Errorf("the undo may be incomplete without the history of %s: %w", prose.List(nodes), causes(needed))
+}
+
+// neededNodes returns, in order, the absent nodes without which a write between two times may go unnoticed. A node
+// counts only if it could own a key with prefix then, and too few other owners have answered.
+func neededNodes(layouts map[string][]history.Layout, from, to int64, prefix []byte, absent map[string]error) []string {
+	nodes := slices.Sorted(maps.Keys(absent))
+	if len(nodes) == 0 {
+		return nil
+	}
+
+	used, err := placement.ParseAll(mapsDuring(layouts, from, to))
+	if err != nil || len(used) == 0 {
+		return nodes
+	}
+	return used[0].Needs(prefix, used[1:]).Blocking(nodes)
 }
 
 // absent returns the nodes whose history between two times has not been read, and why.

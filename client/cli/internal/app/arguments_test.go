@@ -15,8 +15,10 @@ func TestCommandLine_SelectsTheSameCluster(t *testing.T) {
 	t.Setenv(DNSVariable, "")
 	for _, tt := range []struct{ args, want string }{
 		{"--server nats://ada:secret@host", "-s nats://host"},
-		{"--server=" + first + "," + second, "-s " + first + " -s " + second},
-		{"-s " + first + "," + second, "-s " + first + " -s " + second},
+		{"--server=" + first + "," + second, "-s " + first + "," + second},
+		{"-s " + first + "," + second, "-s " + first + "," + second},
+		{"--server nats://ada:se,c/r@et@host,nats://ada:secret@other", "-s nats://host,nats://other"},
+		{"--server ada:se,cret@host", "-s host"},
 		{"--tcp host:7401 --dns 10.0.0.1", "--tcp host:7401 --dns 10.0.0.1"},
 	} {
 		a := App{Arguments: strings.Fields(tt.args)}
@@ -32,6 +34,13 @@ func TestCommandLine_SelectsTheSameCluster(t *testing.T) {
 		if got := a.LocalCommandLine("dht node"); strings.Contains(got, "-") {
 			t.Errorf("%s: got %q, want no flags", tt.args, got)
 		}
+	}
+}
+
+func TestCommandLine_RepeatsVariables(t *testing.T) {
+	t.Setenv(urlVariable, "nats://ada:secret@host")
+	if got := new(App).CommandLine("dht drain mac"); !strings.HasSuffix(got, " -s nats://host drain mac") {
+		t.Errorf("got %q, want the server of %s", got, urlVariable)
 	}
 }
 

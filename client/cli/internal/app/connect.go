@@ -22,7 +22,7 @@ import (
 // session's connection if possible. The caller must close the client.
 func (g *Flags) Client(ctx context.Context) (*client.Client, error) {
 	if g.Login == nil && g.Session.matches(g) {
-		return g.Session.share(ctx, client.Options{Timeout: g.RequestTimeout(), Level: events.Level(g.level),
+		return g.Session.share(ctx, client.Options{Timeout: g.RequestTimeout(), Level: g.Level(),
 			Route: g.requestRoute(), Unshared: g.Unshared})
 	}
 	return g.Connect(ctx)
@@ -197,7 +197,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 	}
 
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
-		Level: events.Level(g.level), Route: g.requestRoute(), Unshared: g.Unshared}
+		Level: g.Level(), Route: g.requestRoute(), Unshared: g.Unshared}
 	if err := setCredentials(c, g.Login, g.NamesOnlyServer(), &o); err != nil {
 		return o, err
 	}
@@ -226,9 +226,9 @@ func (g *Flags) adviseUnreachable(err error) error {
 	case g.IsExample():
 		return WithAdvice(err, g.MissedConfig("run dht up to start three nodes on this machine"))
 	case g.ConfigGiven():
-		return WithAdvice(err, "run dht doctor to diagnose")
+		return WithAdvice(err, g.doctorAdvice())
 	}
-	return WithAdvice(err, "the cluster file is "+g.ConfigFile+"; run dht doctor to diagnose")
+	return WithAdvice(err, "the cluster file is "+g.ConfigFile+"; "+g.doctorAdvice())
 }
 
 // NodeAddresses returns the addresses that the running nodes advertise, by node name.

@@ -1,0 +1,167 @@
+package restore_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"dht/client"
+	"dht/client/dhttest"
+)
+
+// fillForSnapshot stores enough for a snapshot to yield its first item long before it has listed its last key. It
+// returns what it has stored.
+func (f *fixture) fillForSnapshot() map[string]string {
+	want := map[string]string{}
+	for i := range 6 {
+		want[fmt.Sprint("a/", i)] = strings.Repeat("v", 1_000_000)
+	}
+	for i := range 12_000 {
+		want[fmt.Sprint("m/", i)] = "v"
+	}
+	for _, key := range []string{"z/moved", "z/changed", "z/deleted"} {
+		want[key] = "old"
+	}
+
+	var puts sync.WaitGroup
+	keys := make(chan string)
+	for range 64 {
+		puts.Go(func() {
+			for key := range keys {
+				if _, err := f.c.Put(f.Context(), []byte(key), []byte(want[key])); err != nil {
+					f.Error(err)
+				}
+			}
+		})
+	}
+	for key := range want {
+		keys <- key
+	}
+	close(keys)
+	puts.Wait()
+	return want
+}
+
+// snapshot returns a snapshot of all keys, and why it is not of one moment. It calls meanwhile with each key.
+func (f *fixture) snapshot(meanwhile func(count int, key string)) (got map[string]string, degraded error) {
+	got = map[string]string{}
+	for item, err := range f.c.Snapshot(f.Context(), nil, func(cause error) { degraded = cause }) {
+		f.check(nil, err)
+		if _, seen := got[string(item.Key)]; seen || item.Node == "" {
+			f.Errorf("%s is repeated, or lacks its node", item.Key)
+		}
+		got[string(item.Key)] = string(item.Value)
+		meanwhile(len(got), string(item.Key))
+	}
+	return got, degraded
+}
+
+// changeBothEnds changes keys that the snapshot has yet to read, and first, which it has yielded.
+func (f *fixture) changeBothEnds(first string) {
+	f.put(first, "new")
+	f.put("0/moved", "old")
+	f.delete("z/moved")
+	f.put("z/changed", "new")
+	f.delete("z/deleted")
+	f.put("z/created", "new")
+}
+
+func (f *fixture) checkSame(got, want map[string]string) {
+	f.Helper()
+	for key := range maps.Keys(got) {
+		if got[key] != want[key] {
+			f.Errorf("%s is %.10q, want %.10q", key, got[key], want[key])
+		}
+	}
+	if len(got) != len(want) {
+		f.Errorf("got %d keys, want %d", len(got), len(want))
+	}
+}
+
+func TestSnapshot_HasOneMoment(t *testing.T) {
+	for _, copies := range []int{1, 3} {
+		f := start(t, copies)
+		want := f.fillForSnapshot()
+		got, degraded := f.snapshot(func(count int, key string) {
+			if count == 1 {
+				f.changeBothEnds(key)
+			}
+		})
+
+		f.check(nil, degraded)
+		f.checkSame(got, want)
+	}
+}
+
+func TestSnapshot_OutlastsASpareOwner(t *testing.T) {
+	f := start(t, 3)
+	want := f.fillForSnapshot()
+	f.Nodes[2].Stop()
+
+	// The two remaining owners may disagree on a key that was written before, so change only keys that they agree on.
+	for key := range want {
+		if strings.HasPrefix(key, "z/") {
+			f.put(key, want[key])
+		}
+	}
+	got, degraded := f.snapshot(func(count int, _ string) {
+		if count == 1 {
+			f.delete("z/deleted")
+		}
+	})
+
+	f.check(nil, degraded)
+	f.checkSame(got, want)
+}
+
+func TestSnapshot_WithoutHistory(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster")
+	}
+	f := &fixture{T: t, Cluster: dhttest.NewCluster(t, 1)}
+	f.c = f.Client()
+	f.put("k", "v")
+
+	got, degraded := f.snapshot(func(int, string) {})
+	if !errors.Is(degraded, client.ErrNoHistory) {
+		t.Errorf("got the cause %v, want ErrNoHistory", degraded)
+	}
+	f.checkSame(got, map[string]string{"k": "v"})
+}
+
+func TestSnapshot_DuringTransfers(t *testing.T) {
+	f := start(t, 3)
+	for i := range accounts {
+		f.put(fmt.Sprint("bank/", i), "100")
+	}
+
+	ctx, stop := context.WithCancel(t.Context())
+	var tellers sync.WaitGroup
+	defer tellers.Wait()
+	defer stop()
+	for _, n := range f.Nodes {
+		tellers.Go(func() {
+			if err := transfer(ctx, n.Redis); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+
+	for states := map[string]bool{}; len(states) < *dumpCount; {
+		balances, degraded := f.snapshot(func(int, string) {})
+		total := 0
+		for _, balance := range balances {
+			n, _ := strconv.Atoi(balance)
+			total += n
+		}
+		if total != 100*accounts || degraded != nil {
+			t.Fatalf("after %d states, the total is %d: %v", len(states), total, degraded)
+		}
+		states[fmt.Sprint(balances)] = true
+	}
+}
