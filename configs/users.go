@@ -123,8 +123,12 @@ func SaveUsers(path string, list []access.Account) error {
 	// The revision follows the clock, but rises even if the clock has gone back.
 	revision := max(time.Now().UnixMilli(), UsersRevision(path)+1)
 	text, err := toml.Marshal(f)
+	text = append(fmt.Appendf(nil, revisionLine+revisionNote, revision), text...)
+	if len(text) > MaxFile {
+		err = fmt.Errorf("%w: it would exceed %d MiB: let several programs share a login", events.ErrTooLarge, MaxFile>>20)
+	}
 	if err == nil {
-		err = WriteFile(path, append(fmt.Appendf(nil, revisionLine+revisionNote, revision), text...))
+		err = WriteFile(path, text)
 	}
 	if err != nil {
 		return fmt.Errorf("write the users file: %w", err)

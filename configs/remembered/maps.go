@@ -3,6 +3,7 @@ package remembered
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 
 	"dht/configs"
 	"dht/events"
@@ -27,7 +28,7 @@ func SaveMaps(c *configs.Config, node string, maps []events.Cluster) error {
 	path := mapsPath(c, node)
 	text, _ := json.Marshal(mapsFile{ClusterID: c.ID(), Maps: maps}) // these types always encode
 	text = append(text, '\n')
-	if old, _ := configs.ReadFile(path); path == "" || string(old) == string(text) {
+	if old, _ := os.ReadFile(path); path == "" || string(old) == string(text) {
 		return nil
 	}
 
@@ -40,7 +41,7 @@ func SaveMaps(c *configs.Config, node string, maps []events.Cluster) error {
 // Maps returns what [SaveMaps] has saved for this cluster, or nothing.
 func Maps(c *configs.Config, node string) []*placement.Map {
 	var file mapsFile
-	text, _ := configs.ReadText(mapsPath(c, node))
+	text, _ := os.ReadFile(mapsPath(c, node)) // whatever its size, since SaveMaps has written it
 	if json.Unmarshal(text, &file) != nil || file.ClusterID != c.ID() {
 		return nil
 	}

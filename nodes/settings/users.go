@@ -1,10 +1,12 @@
 package settings
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
+	"dht/events"
 	"dht/nodes/access"
 )
 
@@ -104,6 +106,26 @@ func (s *Store) setUser(name string, u User) {
 		s.put(retiredName(name, u), nil)
 	}
 	s.put(userPrefix+name, encode(u))
+}
+
+// maxBytes is the size of the settings at which no user can be added. A node sends its settings in one message, and
+// must still be able to record removals, revocations and addresses.
+const maxBytes = events.MaxValue - 64<<10
+
+// ErrFull is returned for a user beyond the limit.
+var ErrFull = fmt.Errorf("%w: the settings have no space for more users: let several programs share a login",
+	events.ErrTooLarge)
+
+func isFull(saved Saved, extraBytes int) bool { return len(encode(saved))+extraBytes > maxBytes }
+
+// CheckSpace returns [ErrFull] if a is a new user, and does not fit in the settings.
+func (s *Store) CheckSpace(a access.Account) error {
+	isSame := func(other access.Account) bool { return other.Name == a.Name }
+	// A node stores a user twice if its users file has the user too.
+	if !slices.ContainsFunc(s.Users(), isSame) && isFull(s.Saved(), 2*len(encode(a))) {
+		return ErrFull
+	}
+	return nil
 }
 
 // RemoveUser removes a user, and reports whether this store had one by that name. It leaves a tombstone in either case,

@@ -44,7 +44,7 @@ var ErrNoAdmin = errors.New("it has no admin")
 //   - The user was changed elsewhere after the edit.
 //   - The file is an older revision, and the user is not new.
 //
-// After [ErrNoAdmin], nothing has changed.
+// After [ErrNoAdmin] or [ErrFull], nothing has changed.
 func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -67,6 +67,10 @@ func (s *Store) ImportUsers(f UsersFile) (outdated []string, err error) {
 	outdated = draft.importUsers(f)
 	if HasAdmin(s.users()) && !HasAdmin(draft.users()) {
 		return nil, ErrNoAdmin
+	}
+	// A first import is not refused, because the node could then not start.
+	if s.imported != nil && len(draft.users()) > len(s.users()) && isFull(draft.Saved(), 0) {
+		return nil, ErrFull
 	}
 
 	// Adopt the draft, unless the file is the same as at the previous import.

@@ -2,11 +2,14 @@ package settings_test
 
 import (
 	"errors"
+	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"dht/nodes/access"
 	"dht/nodes/settings"
 )
 
@@ -142,4 +145,47 @@ func TestImportUsers_RemovalRetiresThePasswordOfTheFile(t *testing.T) {
 	if got := usersOf(s); got != "admin:admin:0" {
 		t.Errorf("users = %s, want only admin", got)
 	}
+}
+
+func TestImportUsers_Limit(t *testing.T) {
+	_, hash, err := access.NewPassword()
+	if err != nil {
+		t.Fatal(err)
+	}
+	student := func(i int) access.Account {
+		name := fmt.Sprint("student-", i)
+		return access.Account{User: access.User{Name: name, Role: access.Writer, Keys: []string{name + "/"}}, Hash: hash}
+	}
+	withStudents := func(n int) settings.UsersFile {
+		f := revision(0, "admin:admin:0")
+		for i := range n {
+			f.Accounts = append(f.Accounts, student(i))
+		}
+		return f
+	}
+
+	s := settings.New(time.Now)
+	importFile(t, s, withStudents(0))
+	importFile(t, s, withStudents(3000))
+	if _, err := s.ImportUsers(withStudents(3500)); !errors.Is(err, settings.ErrFull) || len(s.Users()) != 3001 {
+		t.Fatalf("got %d users, %v; want a refusal", len(s.Users()), err)
+	}
+
+	large := student(3000)
+	if err := s.CheckSpace(large); err != nil {
+		t.Errorf("below the limit: %v", err)
+	}
+	large.Keys = slices.Repeat([]string{strings.Repeat("k", 1000)}, 40)
+	if err := s.CheckSpace(large); !errors.Is(err, settings.ErrFull) {
+		t.Errorf("beyond the limit: got %v, want ErrFull", err)
+	}
+
+	// Full settings still let their users be changed and removed.
+	s.SetUser(large)
+	large.Name = "student-3001"
+	s.SetUser(large)
+	if err := s.CheckSpace(student(1)); err != nil {
+		t.Errorf("an existing user: %v", err)
+	}
+	importFile(t, s, withStudents(2999))
 }
