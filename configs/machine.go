@@ -3,6 +3,8 @@ package configs
 import (
 	"encoding/json"
 	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -51,9 +53,19 @@ type Machine struct {
 	// SettledMap is the last cluster map under which the node knew that no keys were left to move. A node that starts
 	// under that map without its data need not ask the nodes that are off whether they still hold keys.
 	SettledMap events.MapID `json:"settled_map,omitzero"`
+	// Unstarted is the path of a file that dht init has created on this machine, and that the node removes at its first
+	// start. If the file is gone although this record shows no run, the record is an early backup.
+	Unstarted string `json:"unstarted,omitempty"`
 	// NeverHeldKeys is set from the node's first start until it stores a record. An empty data directory is then no sign
 	// of a loss.
 	NeverHeldKeys bool `json:"never_held_keys,omitempty"`
+}
+
+// IsEarlyBackup reports whether the record dates from before the node's first start, but the node may have run since.
+// It is false if this process may not see the file, like a service that runs as another user.
+func (m Machine) IsEarlyBackup() bool {
+	_, err := os.Stat(m.Unstarted)
+	return m.Unstarted != "" && errors.Is(err, fs.ErrNotExist)
 }
 
 // RecordFile returns the path of a node's [Machine] record, or "" where there is no [Config.StateFile].

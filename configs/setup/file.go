@@ -65,6 +65,10 @@ var ports = []port{
 	{"http", 8401, true, "web UI, metrics, health"},
 }
 
+// DefaultCopies is the number of copies that a cluster keeps once it has as many machines. It is the lowest that keeps
+// every key available while one machine is down.
+const DefaultCopies = 3
+
 // ClusterFile is the text of a cluster file for hosts.
 func ClusterFile(name string, copies int, hosts []Host) []byte {
 	return append(fmt.Appendf(nil, head, name, copies), nodesText(nil, hosts)...)

@@ -92,7 +92,7 @@ func TestRecord_KeepsTheDataDirectory(t *testing.T) {
 }
 
 // The map lists each node that it has given up, but nobody writes those into a file.
-func TestRecordRules_AfterLostNodes(t *testing.T) {
+func TestRecordEdits_AfterLostNodes(t *testing.T) {
 	c, err := setup.Create(t.TempDir(), setup.ClusterFile("home", 1,
 		[]setup.Host{{Node: "linux", Address: "192.0.2.1"}, {Node: "mac", Address: "192.0.2.2"}}))
 	if err != nil {
@@ -115,7 +115,7 @@ func TestRecordRules_AfterLostNodes(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		if err := setup.RecordRules(c.File, map[string]string{"linux": rule}, live); err != nil {
+		if err := setup.RecordEdits(c.File, map[string]string{"linux": rule}, 0, live); err != nil {
 			t.Fatal(err)
 		}
 		if c, err = configs.Load(c.File); err != nil {

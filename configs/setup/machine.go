@@ -6,12 +6,16 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
+	"github.com/adrg/xdg"
+
 	"dht/configs"
 	"dht/events"
+	"dht/events/util/safefile"
 )
 
 // ThisMachine returns a node for this machine: its host name, and the address at which others most likely reach it.
@@ -125,12 +129,23 @@ func recordOwnAddresses(c *configs.Config) error {
 	own := addresses(rankBridge)
 	for _, n := range c.Nodes {
 		if ip, _ := netip.ParseAddr(n.Advertise); slices.Contains(own, ip) {
-			if err := c.SaveMachine(n.Name, configs.Machine{OwnAddress: n.Advertise}); err != nil {
+			record := configs.Machine{OwnAddress: n.Advertise, Unstarted: markUnstarted(c, n.Name)}
+			if err := c.SaveMachine(n.Name, record); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// markUnstarted creates the file of [configs.Machine.Unstarted], and returns its path, or "" if it cannot. The file
+// lies outside the cluster's directory, so that a backup of that directory lacks it.
+func markUnstarted(c *configs.Config, node string) string {
+	path := filepath.Join(xdg.StateHome, "dht", "unstarted-"+node+"-"+c.ID())
+	if safefile.MkdirAll(filepath.Dir(path)) != nil || configs.WriteFile(path, nil) != nil {
+		return ""
+	}
+	return path
 }
 
 // nodeName turns a host name into a valid node name.
@@ -140,7 +155,7 @@ func nodeName(host string) string {
 	if host == "" || host == "localhost" || host == "ca" { // every phone is localhost, and ca.pem is taken
 		return "first"
 	}
-	return host[:min(len(host), 63)]
+	return host[:min(len(host), maxNameLength)]
 }
 
 // The ranks of the kinds of networks, from worst to best. They are two apart, because an IPv4 address ranks one higher

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"dht/configs"
+	"dht/events"
 	"dht/nodes/placement"
 )
 
@@ -84,14 +85,18 @@ func cutTable(text string, table []int) string {
 	return text[:table[0]] + rest
 }
 
-// RecordRules writes rules, by node, to the cluster file at path. live is the cluster's current map, which has them.
-// It refuses a file that would still differ from that map, because a mixture of old and new rules may be invalid, or
-// place keys in a way that no node has used. A node would not start from it.
-func RecordRules(path string, rules map[string]string, live *placement.Map) error {
+// RecordEdits writes rules, by node, to the cluster file at path, and copies unless that is 0. live is the cluster's
+// current map, which has them. It refuses a file that would still differ from that map, because a mixture of old and
+// new settings may be invalid, or place keys in a way that no node has used. A node would not start from it.
+func RecordEdits(path string, rules map[string]string, copies events.Copies, live *placement.Map) error {
 	return edit(path, live, func(c *configs.Config, text string) (string, error) {
 		text, err := rewriteNodes(c, text, rules, "")
 		if err != nil {
 			return "", err
+		}
+
+		if copies != 0 {
+			text = setNumber(text, "copies", uint64(copies))
 		}
 		return text, checkDescribes(path, text, live)
 	})

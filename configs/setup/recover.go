@@ -131,5 +131,5 @@ func NewLogin(c *configs.Config, user access.User) error {
 	if err != nil {
 		return err
 	}
-	return saveLogin(c, user.Name, password)
+	return saveLogin(c.LoginFile(), user.Name, password)
 }

@@ -81,8 +81,11 @@ func TestCreate_HostDirectories(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if users, err := configs.LoadUsers(onHost.UsersFile()); err != nil || len(users) != 2 {
-			t.Errorf("%s has the users %v, %v; want 2", node, users, err)
+		if users, err := configs.LoadUsers(onHost.UsersFile()); err != nil || len(users) != 4 {
+			t.Errorf("%s has the users %v, %v; want admin, bob and one for each machine", node, users, err)
+		}
+		if name, _, err := configs.LoadLogin(onHost.LoginFile()); name != "host-"+node {
+			t.Errorf("%s logs in as %s, %v; want a login of its own", node, name, err)
 		}
 		if !setup.HasHosts(c) || setup.HasHosts(onHost) {
 			t.Errorf("HasHosts = %v on the original machine and %v on %s, want true and false",
@@ -101,7 +104,7 @@ func TestCreate_HostDirectories(t *testing.T) {
 }
 
 func TestAddUser_NewPassword(t *testing.T) {
-	text := setup.ClusterFile("home", 1, []setup.Host{{Node: "a", Address: "a"}})
+	text := setup.ClusterFile("home", 1, []setup.Host{{Node: "a", Address: "127.0.0.1"}})
 	c, err := setup.Create(filepath.Join(t.TempDir(), "home"), text)
 	if err != nil {
 		t.Fatal(err)

@@ -37,6 +37,7 @@ type standing struct {
 	peerDown     bool     // some other member is down
 	networkWorks bool     // another node has replied, or its machine has refused the connection
 	revoked      bool     // the key of this machine's node is revoked
+	hasLeft      bool     // this machine can use the cluster, and its node is not a member
 	located      []string // nodes that have replied at their known addresses
 	expired      []string // other nodes whose certificates have expired
 	newerCA      []string // nodes with a successor of this machine's CA
@@ -67,6 +68,7 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
 		noLogin:   errors.Is(m.StatusErr, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
+	s.hasLeft = len(m.Status) > 0 && len(notInMap([]string{o.Node}, m.Status)) > 0
 
 	// A node is listed once for each address at which it may be, so it can reply more than once.
 	nodes := remembered.Known(m.Config).Candidates(m.Config).Nodes
@@ -198,6 +200,9 @@ func (s standing) findings() (list []Finding) {
 	case len(s.newerCA) > 0:
 		return []Finding{finding(check, Bad, s.newerCA[0]+" uses a newer CA than this machine",
 			withToken+"run: dht recover TOKEN")}
+	case s.revoked && s.hasLeft:
+		return []Finding{finding(check, Warn, s.node+" was removed and revoked, so this machine is only a client",
+			"if it should return, "+s.atCA("dht invite "+s.node))}
 	case s.revoked:
 		return []Finding{finding(check, Bad, "the key of "+s.node+" was revoked",
 			"unless another machine has replaced this one, "+s.atCA("dht invite "+s.node))}

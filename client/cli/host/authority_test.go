@@ -127,7 +127,8 @@ func TestBackup_HasUsersAndRevocations(t *testing.T) {
 		t.Fatal(err)
 	}
 	s, err := settings.Restore(saved.Saved, time.Now)
-	if err != nil || len(s.Users()) != 2 || !slices.Contains(s.RevokedKeys(), "1234") {
+	isAlice := func(a access.Account) bool { return a.Name == "alice" }
+	if err != nil || !slices.ContainsFunc(s.Users(), isAlice) || !slices.Contains(s.RevokedKeys(), "1234") {
 		t.Errorf("restored %d users and the revocations %v: %v", len(s.Users()), s.RevokedKeys(), err)
 	}
 }

@@ -83,13 +83,16 @@ func nodeCommand(c *configs.Config, name string) string {
 	return shellword.Join(args...)
 }
 
-// lastRun returns what the record of a machine shows of the node's previous process. dht init writes a record too,
-// which has neither a data directory nor a map. A node with a journal in a stream records only the map.
+// showsRun reports whether a node has written the record of its machine. dht init writes a record too, which has
+// neither a data directory nor a map. A node with a journal in a stream records only the map.
+func showsRun(m configs.Machine) bool { return m.Data != "" || m.SettledMap.Epoch > 0 }
+
+// lastRun returns what the record of a machine shows of the node's previous process.
 func lastRun(m configs.Machine) origin.LastRun {
-	isRecorded := m.Data != "" || m.SettledMap.Epoch > 0
 	return origin.LastRun{
-		IsRecorded: isRecorded,
-		HeldKeys:   isRecorded && !m.NeverHeldKeys,
+		IsRecorded: showsRun(m) || m.IsEarlyBackup(),
+		IsAssumed:  m.IsEarlyBackup(),
+		HeldKeys:   showsRun(m) && !m.NeverHeldKeys,
 		Epoch:      m.SettledMap.Epoch,
 	}
 }
@@ -179,7 +182,15 @@ func (n *Node) changeRecord(change func(*configs.Machine)) {
 	m := n.config.Machine(n.self.Name)
 	m.NeverHeldKeys = !lastRun(m).HeldKeys && n.store.Newest().IsZero()
 	change(&m)
+
+	unstarted := ""
+	if showsRun(m) {
+		unstarted = m.Unstarted
+		m.Unstarted = ""
+	}
 	if err := n.config.SaveMachine(n.self.Name, m); err != nil {
 		n.log.Debug("cannot update the record of the machine beside the cluster file", "err", err)
+	} else if unstarted != "" {
+		_ = os.Remove(unstarted) // it may belong to another user
 	}
 }

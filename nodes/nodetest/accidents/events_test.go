@@ -278,6 +278,9 @@ func (p *plan) addMachine(how kind, i int) {
 		p.copies = i + 1
 		e.copies = p.copies
 	}
+	if how == join && i != leaf && p.copies == i { // the invitation would add a copy
+		e.copies = p.copies
+	}
 	p.add(e)
 
 	p.machines[i] = plannedMachine{isMember: true, hasDisk: e.hasDisk, backups: when(how == create, 1)}

@@ -40,8 +40,8 @@ var changes = map[string]func(*trio) string{
 	"keys move to it":   func(c *trio) string { return c.change("apply", "--rule", "linux=nothing") },
 	"keys move from it": func(c *trio) string { return c.change("apply", "--rule", "mac=nothing") },
 	"a file and a rule": (*trio).applyFileAndRule,
-	"drain it":          func(c *trio) string { return c.change("drain", "mac") },
-	"drain another":     func(c *trio) string { return c.change("drain", "linux") },
+	"drain it":          func(c *trio) string { return c.change("drain", "mac", "--keep-access") },
+	"drain another":     func(c *trio) string { return c.change("drain", "linux", "--keep-access") },
 	"invite":            func(c *trio) string { return c.invite("otherwise") },
 	"invite a claimant": func(c *trio) string { return c.invite("sha1 % 2 == 0") },
 }

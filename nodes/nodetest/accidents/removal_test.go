@@ -28,7 +28,7 @@ func newJoined(t *testing.T, copies int, rules [3]string) *joined {
 	c := &joined{t, newMachine(t, first, false), newMachine(t, first+1, false), newMachine(t, first+2, false)}
 	c.first.dht("init", "home", c.first.name+"=127.0.0.1").succeed()
 	c.first.startNode(nil)
-	c.first.invite(c.second)
+	c.first.invite(c.second, "--copies", "1")
 	c.first.invite(c.leaving, "--rule", rules[2], "--copies", fmt.Sprint(copies))
 	c.first.dht("apply", "--rule", c.first.name+"="+rules[0], "--rule", c.second.name+"="+rules[1], "--yes").succeed()
 
@@ -116,8 +116,8 @@ func (c *joined) kill() (drain []string) {
 
 var equalRules = [3]string{"otherwise", "otherwise", "otherwise"}
 
-// TestDrain_OneCommand removes a node with one command and one question. No other key changes, the cluster file
-// follows, the other nodes start again, and the name can be invited again.
+// TestDrain_OneCommand removes a node with one command and one question. No other key changes, the machine is locked
+// out, the cluster file follows, the other nodes start again, and the name can be invited again.
 func TestDrain_OneCommand(t *testing.T) {
 	needs.Time(t)
 	for kind, rules := range map[string][3]string{
@@ -157,17 +157,20 @@ func checkDrain(c *joined, copies int, isDead bool) {
 	}
 
 	output := c.first.atTerminal("y", drain...).succeed()
+	preview, _, _ := strings.Cut(output, question)
 	isTruthful := losesKeys == strings.Contains(output, "will be lost")
-	if strings.Count(output, question) != 1 || !isTruthful || !strings.Contains(output, "revoke "+c.leaving.name) {
-		c.t.Errorf("want one question, a true preview, and the advice to revoke:\n%s", output)
+	if strings.Count(output, question) != 1 || !isTruthful || !strings.Contains(preview, "is revoked") {
+		c.t.Errorf("want one question, and a true preview with the revocation:\n%s", output)
 	}
 	check(c.t, c.checkKeys(want))
+	if values, err := c.leaving.dump(); err == nil {
+		c.t.Errorf("the removed machine has read %d keys", len(values))
+	}
 
 	output = c.first.dht("apply", "home/cluster.toml", "--yes").succeed()
 	if !strings.Contains(output, "already has these settings") {
 		c.t.Fatalf("the cluster file differs from the cluster:\n%s", output)
 	}
-	c.first.dht("revoke", c.leaving.name).succeed()
 
 	for _, m := range []*machine{c.leaving, c.second, c.first} {
 		m.stopNode(syscall.SIGTERM)
@@ -188,9 +191,9 @@ func TestDrain_Script(t *testing.T) {
 	t.Parallel()
 	c := newJoined(t, 3, equalRules)
 
-	refused := c.first.atTerminal("y", "drain", c.leaving.name, "--yes")
+	refused := c.first.atTerminal("y", "drain", c.leaving.name, "--keep-access", "--yes")
 	refused.wait()
-	command := regexp.MustCompile(`drain \w+ --copies 2 --yes`).FindString(refused.output())
+	command := regexp.MustCompile(`drain \w+ --copies 2 --keep-access --yes`).FindString(refused.output())
 	if refused.cmd.ProcessState.ExitCode() != 4 || command == "" {
 		t.Fatalf("want a refusal with the complete command:\n%s", refused.output())
 	}
@@ -199,14 +202,22 @@ func TestDrain_Script(t *testing.T) {
 		t.Errorf("the file lacks the change:\n%s", text)
 	}
 
+	_, err := c.leaving.dump()
+	check(t, err)
+
 	// A drain that was interrupted may have completed in the background.
-	again := c.first.dht("drain", c.leaving.name, "--yes")
+	again := c.first.dht("drain", c.leaving.name, "--keep-access", "--yes")
 	again.wait()
 	if again.cmd.ProcessState.Success() || !strings.Contains(again.output(), "revoke "+c.leaving.name) {
 		t.Errorf("want an error, and the advice to revoke:\n%s", again.output())
 	}
 
-	c.leaving.stopNode(syscall.SIGTERM)
+	c.first.dht("drain", c.leaving.name, "--dry-run").wait()
+	_, err = c.leaving.dump()
+	check(t, err)
+	c.first.dht("drain", c.leaving.name, "--yes").succeed()
+	needs.Until(t, "the revoked node exits", func() bool { return !c.leaving.isRunning() })
+
 	c.first.invite(c.leaving, "--copies", "2")
 	before := c.file()
 	output := c.first.atTerminal("y", "drain", c.leaving.name, "--yes").succeed()
@@ -309,4 +320,36 @@ func TestProbe_BadDisk(t *testing.T) {
 		c.leaving.node().wait()
 		check(t, c.checkKeys(want))
 	})
+}
+
+// An admin who removes their own machine, or the one with the CA key, can go on.
+func TestDrain_OwnMachine(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	first, second, third := newMachine(t, first, false), newMachine(t, first+1, false), newMachine(t, first+2, false)
+	first.dht("init", "home", first.name+"=127.0.0.1").succeed()
+	first.startNode(nil)
+	first.invite(second, "--role", "admin")
+	first.invite(third)
+	if output := first.dht("rules", "--live").succeed(); !strings.Contains(output, "copies = 3") {
+		t.Fatalf("three machines keep fewer than three copies:\n%s", output)
+	}
+	first.dht("put", "greeting", "hello").succeed()
+
+	for i, m := range []*machine{first, second} {
+		output := m.dht("drain", m.name, "--copies", fmt.Sprint(2-i), "--yes").succeed()
+		if !strings.Contains(output, "Revoked the key of "+m.name) {
+			t.Errorf("%s was not revoked:\n%s", m.name, output)
+		}
+
+		output += m.dht("get", "greeting").succeed() + m.dht("users", "add", "of-"+m.name).succeed()
+		if strings.Contains(output, "recover") {
+			t.Errorf("%s is advised to recover:\n%s", m.name, output)
+		}
+		needs.Until(t, "the node of "+m.name+" exits", func() bool { return !m.isRunning() })
+	}
+
+	if output := first.dht("doctor").succeed(); !strings.Contains(output, "only a client") {
+		t.Errorf("doctor does not say that the node has left:\n%s", output)
+	}
 }

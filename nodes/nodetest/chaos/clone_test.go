@@ -52,7 +52,7 @@ func testClone(t *testing.T, writes bool) {
 	dht("init home")
 	founder := linux.start(t, "dht node")
 	founder.await(readyPattern)
-	invite := linux.start(t, `dht invite pi --rule 'prefix "pi/"'`)
+	invite := linux.start(t, `dht invite pi --copies 1 --rule 'prefix "pi/"'`)
 	original := pi.start(t, "dht join "+invite.token())
 	invite.wait(true)
 	dht("put pi/lamp old")

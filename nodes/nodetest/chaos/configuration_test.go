@@ -85,7 +85,7 @@ func startSubscribers(t *testing.T) []*subscriber {
 	a.node = a.start(t, "dht node")
 	a.node.await(readyPattern)
 	b.node = a.inviteMachine(t, b.machine, "b")
-	c.node = a.inviteMachine(t, c.machine, "c --copies 3")
+	c.node = a.inviteMachine(t, c.machine, "c")
 
 	all := []*subscriber{a, b, c}
 	a.awaitNodesUp(t, len(all))

@@ -67,7 +67,7 @@ func TestDeadDisk_OneCopy(t *testing.T) {
 	_, machines := addMachines(t, "linux", "pi")
 	linux, pi := machines["linux"], machines["pi"]
 	linux.bootstrap(t)
-	node, _ := linux.admit(t, pi, `pi --rule 'prefix "door"'`)
+	node, _ := linux.admit(t, pi, `pi --copies 1 --rule 'prefix "door"'`)
 	linux.start(t, "dht put door open --timeout 1m").wait(true)
 	node.stop()
 	node = pi.moveToDisk(t)

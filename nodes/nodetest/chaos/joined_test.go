@@ -30,7 +30,7 @@ func TestJoinedMachine_Advice(t *testing.T) {
 	pi.start(t, "dht doctor").wait(false).await("run: dht node pi --redis 127.0.0.1:6379")
 
 	// Applying its cluster file would undo all later changes.
-	linux.start(t, "dht drain pi --lose-keys --yes").wait(true)
+	linux.start(t, "dht drain pi --copies 2 --keep-access --yes").wait(true)
 	node = pi.start(t, "dht node")
 	node.await("(?s)last ran with --redis.*run dht invite pi")
 	if strings.Contains(node.output(), "dht apply") {

@@ -98,11 +98,12 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	linux, pi, phone := machines["linux"], machines["pi"], machines["phone"]
 	linux.start(t, "dht init home").wait(true)
 	linux.start(t, "cp -r home backup").wait(true)
+	linux.start(t, `sed -i 's/"unstarted":"[^"]*"/"unstarted":""/' backup/machine-*.json`).wait(true) // as from 0.14.0
 	node := linux.start(t, "dht node")
 	node.await(readyPattern)
 	linux.inviteMachine(t, pi, "pi --copies 2")
 	linux.start(t, "dht put greeting hello").wait(true)
-	drained := linux.inviteMachine(t, phone, "phone")
+	drained := linux.inviteMachine(t, phone, "phone --copies 2")
 	linux.start(t, "dht drain phone --yes").wait(true)
 	drained.stop()
 	node.stop()
@@ -125,4 +126,30 @@ func TestMove_RestoredFirstMachine(t *testing.T) {
 	invite := linux.start(t, "dht invite phone --yes")
 	phone.start(t, "dht join "+invite.token()).await("(?s)7401, 6222.*" + readyPattern)
 	invite.wait(true).await("(?s)becomes a leaf.*phone stores no keys")
+}
+
+// A backup from before the first start shows no run. Started elsewhere, it must not pass for an empty cluster.
+func TestBackup_FromBeforeTheFirstStart(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	_, machines := addMachines(t, "linux")
+	linux := machines["linux"]
+	linux.start(t, "dht init home linux="+linux.Addr().String()).wait(true)
+	linux.start(t, "cp -R home backup").wait(true)
+
+	node := linux.start(t, "dht node")
+	node.await(readyPattern)
+	linux.start(t, "dht put orders 500").wait(true)
+	node.stop()
+
+	linux.start(t, "dht -c backup/cluster.toml node --data empty")
+	needs.Until(t, "the node reports its missing data", func() bool {
+		get := linux.start(t, "dht -c backup/cluster.toml get orders").wait(false).output()
+		if strings.Contains(get, "not found") {
+			t.Fatalf("the key seems absent: %s", get)
+		}
+		return strings.Contains(get, "a copy from before its first start")
+	})
+	linux.start(t, "dht -c backup/cluster.toml confirm-loss linux").wait(true)
+	linux.start(t, "dht -c backup/cluster.toml put orders 1").wait(true)
 }

@@ -63,7 +63,7 @@ func TestRecover_WithoutBackup(t *testing.T) {
 	first := linux.start(t, "dht node")
 	first.await(readyPattern)
 	linux.admit(t, mac, "mac")
-	linux.start(t, "dht drain linux --dry-run").wait(true).await("only node with the CA key")
+	linux.start(t, "dht drain linux --copies 1 --dry-run").wait(true).await("only node with the CA key")
 	linux.admit(t, pi, "pi --copies 3")
 	linux.admit(t, laptop, "--user alice")
 	linux.start(t, "dht put greeting hello").wait(true)
@@ -106,7 +106,7 @@ func TestRecover_AfterChanges(t *testing.T) {
 	if output := linux.start(t, "dht certs --name dht.example").wait(true).output(); strings.Contains(output, "hosts") {
 		t.Errorf("no machine was set up with files, but dht certs mentions hosts: %s", output)
 	}
-	linux.start(t, "dht drain old --yes").wait(true)
+	linux.start(t, "dht drain old --keep-access --yes").wait(true)
 	old.start(t, "dht doctor").wait(true).await("(?s)old has left the cluster.*old is listening on its ports")
 	if !eventually(t, startTimeout, func(context.Context) bool { // until then old still counts as leaving
 		state, err := remembered.Load(mac.dir + "/dht/home/mac")
@@ -143,7 +143,7 @@ func TestInvite_DuringDrain(t *testing.T) {
 	_, machines := addMachines(t, "linux", "pi")
 	linux, pi := machines["linux"], machines["pi"]
 	linux.bootstrap(t)
-	invite := linux.start(t, `dht invite pi --rule 'prefix "pi/"'`)
+	invite := linux.start(t, `dht invite pi --copies 1 --rule 'prefix "pi/"'`)
 	node := pi.start(t, "dht join "+invite.token())
 	invite.wait(true)
 	linux.start(t, `sh -c 'head -c 900000 /dev/urandom > value && dht put pi/key < value'`).wait(true)
@@ -167,7 +167,7 @@ func TestJoin_BesideDeadMember(t *testing.T) {
 	_, machines := addMachines(t, "linux", "mac", "pi", "nas")
 	linux, nas := machines["linux"], machines["nas"]
 	linux.bootstrap(t)
-	linux.inviteMachine(t, machines["mac"], "mac")
+	linux.inviteMachine(t, machines["mac"], "mac --copies 1")
 	linux.inviteMachine(t, machines["pi"], "pi").stop()
 	invite := linux.start(t, "dht invite nas")
 	node := nas.start(t, "dht join "+invite.token())

@@ -140,8 +140,7 @@ func TestRecover_OnTwoMachines(t *testing.T) {
 	linux.start(t, "dht users list").wait(true)
 }
 
-// The machine of a cluster that was made from files has the admin's login, which an invitation cannot revoke.
-func TestInvite_ReportsLoginThatStays(t *testing.T) {
+func TestInvite_RevokesTheLoginOfDhtInit(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	_, machines := addMachines(t, "linux", "old", "new")
@@ -149,5 +148,5 @@ func TestInvite_ReportsLoginThatStays(t *testing.T) {
 	linux.start(t, fmt.Sprintf("dht init home linux=%s pi=%s --copies 1", linux.Addr(), machines["old"].Addr())).wait(true)
 	linux.start(t, "dht node linux").await(readyPattern)
 	_, invite := linux.admit(t, machines["new"], "pi")
-	invite.await("stay valid.\n.*dht users add admin")
+	invite.await("the login host-pi is no longer valid")
 }

@@ -42,11 +42,23 @@ func (c *cluster) at(i int, args ...string) (out, notes string) {
 	return out, notes
 }
 
+// shareAdminLogin gives the admin's login to the machine of each node.
+func (c *cluster) shareAdminLogin() {
+	login, err := os.ReadFile(filepath.Join(c.files[0], "..", "..", "..", "login"))
+	for _, file := range c.files {
+		err = errors.Join(err, os.WriteFile(filepath.Join(filepath.Dir(file), "login"), login, 0o600))
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
 // TestSettings_Users changes users on machines that have a users file each, and copies no file.
 func TestSettings_Users(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	c := newHosts(t, false)
+	c.shareAdminLogin()
 	usersFile := func(i int) string { return filepath.Join(filepath.Dir(c.files[i]), "users.toml") }
 	awaitLogin := func(when, user, password string, admitted bool, at ...int) {
 		t.Helper()
@@ -104,6 +116,7 @@ func TestSettings_Addresses(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	c := newHosts(t, false)
+	c.shareAdminLogin()
 	c.at(0, "put", "greeting", "hello")
 	c.at(0, "drain", name(4), "--yes")
 	c.stop(4, syscall.SIGTERM)

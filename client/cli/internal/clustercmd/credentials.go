@@ -63,6 +63,7 @@ func (i *inviter) register(ctx context.Context, r invite.Request, g *invite.Gran
 		i.oldRevoked = true
 		if !wasRevoked { // otherwise dht revoke has reported it, and has removed the login
 			old.Report(i.a, nodes, missed)
+			old.WarnOfCAKey(i.a, nodes)
 		}
 	}
 	return err

@@ -13,6 +13,7 @@ import (
 	"dht/events/util/prose"
 	"dht/events/util/sleep"
 	"dht/nodes/placement"
+	"dht/nodes/settings"
 )
 
 // departure is a change of the map that a command waits for. A script may wipe the removed nodes once the command has
@@ -22,6 +23,7 @@ type departure struct {
 	before   []client.NodeStatus // the status before the change
 	applied  *placement.Map      // the map that lacks them
 	loseKeys bool                // the command has --lose-keys
+	settings *settings.Store     // as they were when the wait began; nil unless they were read
 }
 
 // errNoEvidence means that the status does not show yet whether the removed nodes are still needed.
@@ -32,12 +34,14 @@ func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, o changeO
 	if len(d.removed) == 0 {
 		return watchChange(ctx, a, c, d.applied.Epoch())
 	}
+	if o.revokes(d.before) {
+		d.settings, _ = app.ReadSettings(ctx, c) // the revocation reports a lasting failure
+	}
 
 	for {
 		if err := showProgress(ctx, a, c, d.applied.Epoch()); err != nil {
-			if ctx.Err() != nil && o.removal != nil {
-				a.Notef("To see when %s has left, and what remains to be done, run: %s", o.removal.node,
-					a.CommandLine("dht drain "+o.removal.node))
+			if ctx.Err() != nil {
+				d.adviseUnfinished(a, o)
 			}
 			return err
 		}
@@ -47,11 +51,8 @@ func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, o changeO
 		}
 
 		lines, err := d.verdict(after)
-		for _, line := range lines {
-			a.Notef("%s", line)
-		}
-		if err == nil && o.removal != nil {
-			adviseOnRemoved(a, d.before, o.removal.node)
+		if err == nil {
+			return d.finish(ctx, a, c, o, lines)
 		}
 		if !errors.Is(err, errNoEvidence) {
 			return err
@@ -60,7 +61,38 @@ func awaitDeparture(ctx context.Context, a *app.App, c *client.Client, o changeO
 	}
 }
 
-// verdict returns what to tell the user, given the status after the wait. It succeeds only if all of these hold:
+// finish prints the lines of a successful verdict, and deals with the machines of the removed nodes. The permission to
+// stop those comes last, because the command may be running on one of them.
+func (d departure) finish(ctx context.Context, a *app.App, c *client.Client, o changeOptions,
+	lines []string) (err error) {
+	a.Notef("%s", lines[0])
+	for _, name := range d.removed {
+		err = errors.Join(err, d.finishRemoval(ctx, a, c, o, name))
+	}
+	for _, line := range lines[1:] {
+		a.Notef("%s", line)
+	}
+	return err
+}
+
+// adviseUnfinished says what remains to be done after the user has interrupted the wait.
+func (d departure) adviseUnfinished(a *app.App, o changeOptions) {
+	if !o.namesRemoved {
+		return
+	}
+
+	name := d.removed[0]
+	command := "dht drain " + name
+	if o.keepAccess {
+		command += " --keep-access"
+	} else if o.revokes(d.before) {
+		a.Notef("%s is not revoked yet.", name)
+	}
+	a.Notef("To see when %s has left, and what remains to be done, run: %s", name, a.CommandLine(command))
+}
+
+// verdict returns the outcome, and then which nodes may be stopped, given the status after the wait. It succeeds only
+// if all of these hold:
 //
 //   - Each removed node was a member or leaving.
 //   - The newest map lacks it.

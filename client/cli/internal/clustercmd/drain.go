@@ -20,8 +20,7 @@ import (
 // Drain returns the drain command.
 func Drain(a *app.App) *cobra.Command {
 	var o changeOptions
-	var rules []string
-	var copies int
+	var flags editFlags
 	cmd := &cobra.Command{
 		Use:               "drain NODE",
 		Short:             "Move a node's keys away and remove it",
@@ -33,24 +32,21 @@ func Drain(a *app.App) *cobra.Command {
 			if args[0] == "" { // as from an unset variable
 				return app.Usagef("the name of the node is empty")
 			}
-			if cmd.Flags().Changed("copies") && copies < 1 {
-				return app.Usagef("--copies must be at least 1")
-			}
-			if o.rules, err = parseRuleChanges(rules); err != nil {
+			if o.edits, err = flags.parse(cmd); err != nil {
 				return err
 			}
-			if _, named := o.rules[args[0]]; named {
+			if _, named := o.edits.rules[args[0]]; named {
 				return app.Usagef("--rule names %s, which leaves: name a node that stays", args[0])
 			}
 
-			o.removal = &removal{node: args[0], copies: events.Copies(copies), rules: o.rules}
+			o.removal = &removal{node: args[0], edits: o.edits}
 			return changeMap(cmd.Context(), a, o, o.removal.applyTo)
 		},
 	}
 
 	o.register(cmd)
-	cmd.Flags().IntVar(&copies, "copies", 0, "keep `N` copies of each key from then on")
-	cmd.Flags().StringArrayVar(&rules, "rule", nil, "give one node another rule, as `NODE=RULE`; may be repeated")
+	o.registerKeepAccess(cmd)
+	flags.register(cmd)
 	return cmd
 }
 
@@ -133,6 +129,9 @@ func (o *changeOptions) drainCommand(r removal) string {
 	if o.loseKeys {
 		command += " --lose-keys"
 	}
+	if o.keepAccess {
+		command += " --keep-access"
+	}
 	if o.dryRun {
 		command += " --dry-run"
 	}
@@ -161,14 +160,7 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 		return err
 	}
 	if !slices.ContainsFunc(change.Left, func(l client.Leaving) bool { return l.Node == name }) {
-		// An interrupted drain may have completed in the background.
-		hasLeft := func(c events.MapChange) bool { return c.Kind == events.NodeLeft && c.Node == name }
-		if slices.ContainsFunc(current.Cluster().Changes, hasLeft) {
-			a.Notef("%s has left the cluster already.", name)
-			adviseOnRemoved(a, nodes, name)
-		}
-		_, _, err := findNode(current, name)
-		return err
+		return finishDrain(ctx, a, c, o, nodes, current)
 	}
 	if err := o.checkEpoch(current); err != nil {
 		return err
@@ -183,8 +175,14 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 	withLeaving := append(slices.Clone(nodes), leaving)
 	if serves(leaving) {
 		a.Notef("%s is leaving the cluster already.", name)
+		previewLockOut(a, o, nodes, []string{name})
 		if o.dryRun {
 			return nil
+		}
+		if o.revokes(nodes) { // an earlier dht apply or --keep-access has not asked about that
+			if err := confirmChange(ctx, a, o); err != nil {
+				return err
+			}
 		}
 		return awaitDeparture(ctx, a, c, o, departure{removed: []string{name}, before: withLeaving, applied: current})
 	}
@@ -203,6 +201,7 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 	if checkNoKeysLost(withLeaving, current, []string{name}) != nil {
 		a.Notef("Keys that are stored only on %s will be lost.", name)
 	}
+	previewLockOut(a, o, nodes, []string{name})
 	if o.dryRun {
 		return nil
 	}
@@ -214,34 +213,52 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 	return commitChange(ctx, a, c, nodes, current, after, o)
 }
 
+// finishDrain is dht drain for a node that is neither a member nor leaving. An interrupted drain may have completed in
+// the background, without its revocation. That is then made up for, and the command succeeds if no keys were given up.
+func finishDrain(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
+	current *placement.Map) error {
+	name := o.removal.node
+	_, _, noSuchNode := findNode(current, name)
+	hasLeft := func(c events.MapChange) bool { return c.Kind == events.NodeLeft && c.Node == name }
+	if !slices.ContainsFunc(current.Cluster().Changes, hasLeft) {
+		return noSuchNode
+	}
+
+	a.Notef("%s has left the cluster already.", name)
+	if !o.revokes(nodes) || isRevoked(nodes, name) || o.dryRun {
+		warnStillInFile(a, name)
+		adviseRevoke(a, nodes, name)
+		return noSuchNode
+	}
+
+	previewLockOut(a, o, nodes, []string{name})
+	if err := o.checkEpoch(current); err != nil {
+		return err
+	}
+	if err := confirmChange(ctx, a, o); err != nil {
+		return err
+	}
+	if err := (departure{before: nodes}).finishRemoval(ctx, a, c, o, name); err != nil {
+		return err
+	}
+
+	knowsHandover := func(n client.NodeStatus) bool { return n.Info.Map == current.ID() && n.Info.Earlier != nil }
+	if current.GaveUp(name) || !slices.ContainsFunc(nodes, knowsHandover) {
+		return fmt.Errorf("%w: the keys of %s may not all have moved: keep its data directory, which dht dump --data reads",
+			events.ErrRefused, name)
+	}
+	return nil
+}
+
 // recordDrain writes a drain to this machine's cluster file, if a person has confirmed it, or a script has named new
-// copies or rules. If the file cannot be edited, [adviseOnRemoved] says what to do.
+// copies or rules. If the file cannot be edited, [warnStillInFile] says what to do.
 func recordDrain(a *app.App, o changeOptions, before, after *placement.Map) {
-	mayEdit := o.asksUser(a) || o.removal.changesMore()
+	mayEdit := o.asksUser(a) || !o.edits.isEmpty()
 	if !mayEdit || a.IsExample() {
 		return
 	}
 	file, err := a.LoadConfig()
 	if err == nil && setup.RecordRemoval(file.File, o.removal.node, before, after) == nil {
 		a.Notef("Removed %s from %s.", o.removal.node, file.File)
-	}
-}
-
-// adviseOnRemoved names what is left of a node whose drain is complete: its table in the cluster file, and its
-// credentials.
-func adviseOnRemoved(a *app.App, nodes []client.NodeStatus, name string) {
-	file, err := a.LoadConfig()
-	if err != nil || a.IsExample() {
-		return
-	}
-	if _, err := file.Node(name); err == nil {
-		warnStillInFile(a, file, name)
-	}
-
-	hasRevoked := func(n client.NodeStatus) bool { return slices.Contains(n.Info.Revoked, name) }
-	if file.Secured() && !slices.ContainsFunc(nodes, hasRevoked) {
-		a.Notef("The machine of %s can still read and write keys. To revoke its certificate and any login of its own, "+
-			"run: %s", name, a.CommandLine("dht revoke "+name))
-		a.Notef("If it has the admin's login, set a new password too: %s", a.CommandLine("dht users add admin"))
 	}
 }

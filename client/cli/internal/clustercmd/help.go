@@ -20,8 +20,8 @@ const rulesExample = `  dht rules
 
 const applyHelp = `Apply the nodes, rules and copies of a cluster file to a running cluster.
 
-With --rule, only the rules of the named nodes change, and the nodes keep their
-order. Your cluster file gets the new rules too, if it was up to date.
+--copies and --rule change only what they name, and the nodes keep their order.
+Your cluster file follows, if it was up to date.
 
 The command shows which keys will move, warns if some become unavailable or will
 not fit on a disk, and asks for confirmation. More than half of the nodes must
@@ -29,7 +29,7 @@ be up to begin a change. It completes once all affected nodes are up.
 
 Start a new node with the new file before you apply it; the node waits until it
 is added. Keep a removed node running until the command says that it may be
-stopped.
+stopped. Its machine keeps its access until you run dht revoke.
 
 The epoch is incremented automatically. If the file's epoch is lower than the
 cluster's, the file may be outdated: the command lists the newer changes that
@@ -48,7 +48,8 @@ run the same command again to see the progress.
 Without -c, the command connects to the addresses in FILE. If the CA that FILE
 names is missing, it uses your default cluster file.`
 
-const applyExample = `  dht apply --rule 'linux=md5 % 2 == 0' --rule mac=otherwise
+const applyExample = `  dht apply --copies 3
+  dht apply --rule 'linux=md5 % 2 == 0' --rule mac=otherwise
   dht rules --live > new.toml
   dht apply new.toml --dry-run
   dht apply new.toml
@@ -56,9 +57,12 @@ const applyExample = `  dht apply --rule 'linux=md5 % 2 == 0' --rule mac=otherwi
 
 const drainHelp = `Move a node's keys to the other nodes, and remove it from the cluster.
 
-Keep the node running until the command says that it may be stopped. The keys'
-history stays on the node, and can be read only while it runs. The machine keeps
-its access until you run dht revoke.
+Keep the node running until the command says that it may be stopped. The command
+ends as dht revoke does, so the machine can no longer read or write keys. Only
+the login that the command itself uses stays valid.
+
+The keys' history stays on the node, and can be read only while it runs and is
+not revoked. --keep-access skips the revocation.
 
 The command shows what else must change, and asks. If too few nodes remain, it
 proposes fewer copies. If no rule would claim some keys, it proposes the rule
@@ -85,7 +89,8 @@ const replaceHelp = `Replace a node with a new one, for example after its machin
 
 NEW takes over the rule of OLD and its position in the cluster map. Start NEW
 first, with a cluster file that lists it. If keys have several copies, NEW
-fetches them from the other nodes.
+fetches them from the other nodes. Once they have moved, OLD is revoked as by
+dht revoke, unless you pass --keep-access.
 
 If OLD is down and may hold the only copy of some keys, you must pass
 --lose-keys.`

@@ -1,7 +1,6 @@
 package clustercmd
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
@@ -18,19 +17,14 @@ import (
 // leave keys unclaimed. So the same change can set the copies and some rules. The node whose rule becomes "otherwise",
 // so that it takes the unclaimed keys, is called the heir.
 type removal struct {
-	node   string
-	copies events.Copies // 0 keeps them
-	rules  ruleChanges
+	node string
+	edits
 }
-
-// changesMore reports whether r sets the copies or a rule.
-func (r removal) changesMore() bool { return r.copies != 0 || len(r.rules) > 0 }
 
 // applyTo returns m after r. The result may be invalid.
 func (r removal) applyTo(m *placement.Map) (events.Cluster, error) {
-	c, err := r.rules.applyTo(m)
+	c, err := r.edits.applyTo(m)
 	c.Nodes = slices.DeleteFunc(c.Nodes, func(n events.Member) bool { return n.Name == r.node })
-	c.Copies = cmp.Or(r.copies, c.Copies)
 	return c, err
 }
 

@@ -1,7 +1,6 @@
 package clustercmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 
@@ -9,7 +8,6 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
-	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/heal"
 	"dht/nodes/placement"
@@ -78,19 +76,14 @@ func confirmSpace(ctx context.Context, a *app.App, o changeOptions, list []short
 		"nothing was changed; free some space, or run dht balance")
 }
 
-// checkSpace refuses a new node if its keys will not fit on its disk d. With --copies, it also refuses if the further
-// copies will not fit on the other nodes.
+// checkSpace refuses a new node if its keys will not fit on its disk d. It also refuses if the further copies
+// will not fit on the other nodes.
 func (i *inviter) checkSpace(ctx context.Context, d events.Disk, nodes []client.NodeStatus, m *placement.Map) error {
 	if m.Index(i.node.Name) >= 0 { // a returning member may still have its keys
 		return nil
 	}
 
-	next, err := setup.MapWith(m, i.node.Name, i.node.Rule)
-	if err != nil {
-		return err
-	}
-	next.Copies = cmp.Or(events.Copies(i.flags.copies), next.Copies)
-	after, err := placement.New(next)
+	after, err := i.flags.mapWith(m, i.node)
 	if err != nil {
 		return err
 	}
@@ -101,8 +94,12 @@ func (i *inviter) checkSpace(ctx context.Context, d events.Disk, nodes []client.
 	u := measureUsage(ctx, i.client, nodes, m, &change)
 	u.disks[i.node.Name] = d
 	if list := u.shortages(change); len(list) > 0 {
+		less := "a --rule that claims less"
+		if after.Copies() > m.Copies() {
+			less = "--copies " + m.Copies().String()
+		}
 		return fmt.Errorf("%w: the keys will not fit on %s: %s; free some space and run dht join again, "+
-			"or run dht invite with a --rule that claims less", events.ErrRefused, list[0].Node, list[0].sizes())
+			"or run dht invite with %s", events.ErrRefused, list[0].Node, list[0].sizes(), less)
 	}
 	return nil
 }

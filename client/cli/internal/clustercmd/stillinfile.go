@@ -7,8 +7,17 @@ import (
 	"dht/configs"
 )
 
-// warnStillInFile warns that the cluster file c still lists a removed node, because dht apply would add it again.
-func warnStillInFile(a *app.App, c *configs.Config, node string) {
+// warnStillInFile warns if this machine's cluster file still lists a removed node, because dht apply would add it
+// again.
+func warnStillInFile(a *app.App, node string) {
+	c, err := a.LoadConfig()
+	if err != nil || a.IsExample() {
+		return
+	}
+	if _, err := c.Node(node); err != nil {
+		return
+	}
+
 	if isValidWithout(*c, node) {
 		a.Notef("Remove %s from %s too, or dht apply will add it again.", node, c.File)
 		return
