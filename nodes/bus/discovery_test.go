@@ -50,7 +50,7 @@ func TestServer_IsAMicroService(t *testing.T) {
 	conn, _ := serveThree(t)
 	repliesByNode(t, conn, "dht.put", `{"key":"lamp","value":"hello"}`, 3)
 	repliesByNode(t, conn, "dht.get", `{"key":"lamp"}`, 3)
-	repliesByNode(t, conn, "dht.put", `{"key":""}`, 3)
+	repliesByNode(t, conn, "dht.put", `{"key":"","value":"v"}`, 3)
 	ids := map[string]string{}
 	for _, ping := range discover[micro.Ping](t, conn, "$SRV.PING.dht", 3) {
 		if ping.Type != micro.PingResponseType || ping.Name != "dht" || ids[ping.ID] != "" {

@@ -20,13 +20,13 @@ func TestServer_PublishesToLateSubscriber(t *testing.T) {
 	t.Parallel()
 	conn, _ := serveThree(t)
 	for round := range 5 {
-		repliesByNode(t, conn, "dht.put", `{"key":"l nobody hears"}`, 3)
+		repliesByNode(t, conn, "dht.put", `{"key":"l nobody hears","value":"v"}`, 3)
 		sub, err := conn.SubscribeSync("dht.event.linux.put")
 		if err != nil {
 			t.Fatal(err)
 		}
 		for i := range 20 {
-			repliesByNode(t, conn, "dht.node.linux.put", fmt.Sprintf(`{"key":"l%d %d"}`, round, i), 1)
+			repliesByNode(t, conn, "dht.node.linux.put", fmt.Sprintf(`{"key":"l%d %d","value":"v"}`, round, i), 1)
 		}
 		for i := range 20 {
 			e := next(t, sub)
@@ -92,7 +92,7 @@ func TestServer_ReportsLostEvents(t *testing.T) {
 	serveAll(t, server)
 	other := connect(t, b)
 	stream := listen(t, other)
-	repliesByNode(t, other, "dht.put", `{"key":"first"}`, 1)
+	repliesByNode(t, other, "dht.put", `{"key":"first","value":"v"}`, 1)
 	if _, e := stream.next(); string(e.Key) != "first" {
 		t.Fatalf("got key %q, want first", e.Key)
 	}
@@ -101,7 +101,7 @@ func TestServer_ReportsLostEvents(t *testing.T) {
 	for range many {
 		node.Notify(events.Event{Type: events.EventPut, Key: []byte("one of many")})
 	}
-	repliesByNode(t, other, "dht.put", `{"key":"in between"}`, 1)
+	repliesByNode(t, other, "dht.put", `{"key":"in between","value":"v"}`, 1)
 	g.shut.Unlock()
 	count, lost := 0, 0
 	for done := false; !done; {

@@ -200,7 +200,7 @@ func TestAny_IsAMicroEndpoint(t *testing.T) {
 	t.Parallel()
 	p := plainClientOf(t, dhttest.NewCluster(t, 1).Nodes[0])
 	p.want("dht.any.put", `{"key":"k","value":"v"}`, "stored")
-	p.want("dht.any.put", `{"key":""}`, "400, bad-request")
+	p.want("dht.any.put", `{"key":"","value":"v"}`, "400, bad-request")
 	var info micro.Info
 	var stats micro.Stats
 	for subject, into := range map[string]any{"$SRV.INFO.dht": &info, "$SRV.STATS.dht": &stats} {
