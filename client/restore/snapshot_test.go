@@ -12,6 +12,8 @@ import (
 
 	"dht/client"
 	"dht/client/dhttest"
+	"dht/events"
+	"dht/nodes/nodetest/needs"
 )
 
 // fillForSnapshot stores enough for a snapshot to yield its first item long before it has listed its last key. It
@@ -117,6 +119,70 @@ func TestSnapshot_OutlastsASpareOwner(t *testing.T) {
 
 	f.check(nil, degraded)
 	f.checkSame(got, want)
+}
+
+// If history fails at the end, the keys that were written meanwhile have their current values.
+func TestSnapshot_LosesHistoryMidway(t *testing.T) {
+	f := start(t, 3)
+	want := f.fillForSnapshot()
+	want["z/changed"] = "new"
+	delete(want, "z/deleted")
+
+	failures := 0
+	restart := func(error) {
+		failures++
+		f.Nodes[1].Start()
+		f.Nodes[2].Start()
+		needs.Eventually(t, func() error {
+			_, err := f.c.Get(f.Context(), []byte("z/changed"), client.Level(events.LevelAll))
+			return err
+		})
+	}
+
+	got := map[string]string{}
+	for item, err := range f.c.Snapshot(f.Context(), nil, restart) {
+		f.check(nil, err)
+		got[string(item.Key)] += string(item.Value) // a repeated key shows as a wrong value
+		switch len(got) {
+		case 1:
+			f.put("z/changed", "new")
+			f.delete("z/deleted")
+		case len(want) - 1: // only the touched keys are left
+			f.Nodes[1].Stop()
+			f.Nodes[2].Stop()
+		}
+	}
+
+	f.checkSame(got, want)
+	if failures != 1 {
+		t.Errorf("the caller was told of %d failures, want 1", failures)
+	}
+}
+
+// A dump that rescues a broken cluster has all keys of the nodes that are left.
+func TestSnapshot_OwnerIsDown(t *testing.T) {
+	f := start(t, 1)
+	want := f.fillForSnapshot()
+	for item, err := range f.c.Dump(f.Context(), f.Nodes[2].Name, nil) {
+		f.check(nil, err)
+		delete(want, string(item.Key))
+	}
+	f.Nodes[2].Stop()
+
+	got := map[string]string{}
+	var degraded, failure error
+	for item, err := range f.c.Snapshot(f.Context(), nil, func(cause error) { degraded = cause }) {
+		if err != nil {
+			failure = err
+		} else {
+			got[string(item.Key)] += string(item.Value)
+		}
+	}
+
+	f.checkSame(got, want)
+	if !errors.Is(degraded, events.ErrOwnerOffline) || !errors.Is(failure, events.ErrOwnerOffline) {
+		t.Errorf("got the cause %v and the error %v, want ErrOwnerOffline twice", degraded, failure)
+	}
 }
 
 func TestSnapshot_WithoutHistory(t *testing.T) {
