@@ -35,7 +35,9 @@ func (f *fixture) fillForSnapshot() map[string]string {
 	for range 64 {
 		puts.Go(func() {
 			for key := range keys {
-				if _, err := f.c.Put(f.Context(), []byte(key), []byte(want[key])); err != nil {
+				// No copy must arrive later, because its key would count as touched.
+				_, err := f.c.Put(f.Context(), []byte(key), []byte(want[key]), client.Level(events.LevelAll))
+				if err != nil {
 					f.Error(err)
 				}
 			}
@@ -105,12 +107,6 @@ func TestSnapshot_OutlastsASpareOwner(t *testing.T) {
 	want := f.fillForSnapshot()
 	f.Nodes[2].Stop()
 
-	// The two remaining owners may disagree on a key that was written before, so change only keys that they agree on.
-	for key := range want {
-		if strings.HasPrefix(key, "z/") {
-			f.put(key, want[key])
-		}
-	}
 	got, degraded := f.snapshot(func(count int, _ string) {
 		if count == 1 {
 			f.delete("z/deleted")

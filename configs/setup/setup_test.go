@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"dht/configs"
+	"dht/configs/certs"
 	"dht/configs/setup"
 	"dht/events"
 	"dht/nodes/access"
@@ -100,6 +101,37 @@ func TestCreate_HostDirectories(t *testing.T) {
 	}
 	if err := setup.RemoveUser(c, "bob"); !errors.Is(err, events.ErrNotFound) {
 		t.Errorf("second RemoveUser: got %v, want ErrNotFound", err)
+	}
+}
+
+func TestReplaceRevoked(t *testing.T) {
+	hosts := []setup.Host{{Node: "here", Address: "127.0.0.1"}, {Node: "kept"}, {Node: "revoked"}}
+	c, err := setup.Create(filepath.Join(t.TempDir(), "home"), setup.ClusterFile("home", 1, hosts))
+	if err != nil {
+		t.Fatal(err)
+	}
+	credentials := func(node string) (key, user, password string) {
+		user, password, _ = configs.LoadLogin(filepath.Join(filepath.Dir(c.File), "hosts", node, "login"))
+		return certs.IssuedKeys(c.TLSFolder(), node)[0], user, password
+	}
+	keptKey, _, keptPassword := credentials("kept")
+	oldKey, _, oldPassword := credentials("revoked")
+
+	names, err := setup.ReplaceRevoked(c, []string{oldKey})
+	_, certifyErr := setup.Certify(c)
+	err = errors.Join(err, certifyErr, setup.ChangeLogin(c, "admin", "secret"))
+	if _, distributeErr := setup.Distribute(c); err != nil || distributeErr != nil {
+		t.Fatal(err, distributeErr)
+	}
+
+	if key, _, password := credentials("revoked"); len(names) != 1 || key == oldKey || password == oldPassword {
+		t.Errorf("replaced %v, but the revoked node has its key or password", names)
+	}
+	if key, _, password := credentials("kept"); key != keptKey || password != keptPassword {
+		t.Error("another node has lost its key or password")
+	}
+	if _, user, password := credentials("here"); user != "admin" || password != "secret" {
+		t.Errorf("the node on this machine logs in as %s with %s, want the admin's new password", user, password)
 	}
 }
 

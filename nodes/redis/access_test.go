@@ -60,6 +60,7 @@ func TestLimitedUser_SeesNothingOfOthers(t *testing.T) {
 		"SUBSCRIBE a/alice/news", "PSUBSCRIBE a/alice/*"} {
 		login("admin").do(command)
 	}
+	alice.want("INFO keyspace", "=16\r\ntxt:# Keyspace\r\n\r\n")
 	alice.want("PUBSUB CHANNELS", "*1\r\n$12\r\na/alice/news\r\n")
 	alice.want("PUBSUB NUMPAT", ":1\r\n")
 	multiplexed := func(v *rawClient) *rawClient {

@@ -171,6 +171,9 @@ func TestImportUsers_Limit(t *testing.T) {
 		t.Fatalf("got %d users, %v; want a refusal", len(s.Users()), err)
 	}
 
+	// A node must be able to start from a file that it has written.
+	importFile(t, settings.New(time.Now), withStudents(8000))
+
 	large := student(3000)
 	if err := s.CheckSpace(large); err != nil {
 		t.Errorf("below the limit: %v", err)
