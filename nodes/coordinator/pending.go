@@ -351,6 +351,13 @@ func (p *pending) agreed() (best *events.Answer) {
 // beginOperation passes the first answers to package quorum, which determines the further rounds.
 func (p *pending) beginOperation() {
 	c := p.coord
+	// Without a coordinator, an update that only reads continues as a get, which consults the earlier owners.
+	if p.request.Update == events.UpdateRead && p.request.To == "" {
+		p.op = events.OpGet
+		p.request.Update = ""
+		p.request.Reserve = false
+	}
+
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,
 		Need: p.need, Late: func() bool { return quorum.IsLate(p.begun, c.Node.Clock.Now()) }}
 	// If the answers to a quorum get differ, a coordinator completes the get, so the operation needs to know which
@@ -456,8 +463,8 @@ func (p *pending) restart(o quorum.Outcome) bool {
 		return true
 	}
 
-	// The key is locked by an intent, the pending write of a transaction, that is left over from a map with several
-	// copies. At one copy the key has no coordinator that would resolve the intent, so resolve it here and retry.
+	// The key is locked by an intent, the pending write of a transaction, that is left over from an earlier map. No node
+	// makes the request wait for such an intent, so resolve it here and retry.
 	if !p.fromBatch && o.AwaitsIntent() {
 		p.coord.Proposer.Resolve(bytes.Clone(p.request.Key))
 		if p.retryAfterRefusal() {

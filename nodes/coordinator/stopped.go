@@ -21,19 +21,7 @@ func ResolveLocally(r events.Record, stored map[string]events.Record) (_ events.
 	if !known {
 		return r, false
 	}
-
-	switch write := in.releaseRequest(committed); write.Update {
-	case events.UpdateSet:
-		r.Value = write.Value
-		r.Expires = write.Expires
-	case events.UpdateDelete:
-		r.Value = nil
-		r.Expires = 0
-		r.Deleted = true
-	default:
-		return r, false
-	}
-	return r, true
+	return in.Released(r, committed)
 }
 
 // hasCommitted looks up the outcome of the intent's transaction in stored.

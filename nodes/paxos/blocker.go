@@ -1,10 +1,13 @@
 package paxos
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
 	"dht/events"
+	"dht/nodes/peers"
+	"dht/nodes/replica"
 )
 
 // Only raw requests, those of transactions, write or remove an intent. Any other request that meets one returns to the
@@ -13,15 +16,14 @@ import (
 
 // blocker is the intent that the requests of a register are waiting for.
 type blocker struct {
-	version events.Version
-	since   time.Time // when it was first met, or last passed to Resolve
-	resumed bool      // the intent may be gone; set by resume, and cleared when a proposal begins
-	paused  bool      // only raw requests run, since only they can remove the intent
+	replica.Blocker
+	resumed bool // the intent may be gone; set by resume, and cleared when a proposal begins
+	paused  bool // only raw requests run, since only they can remove the intent
 }
 
 const (
 	// pollBlocked is how often blocked requests check whether another coordinator has removed the intent.
-	pollBlocked = 50 * time.Millisecond
+	pollBlocked = replica.PollBlocked
 	// resolveAfter is how long an intent may block requests on a fast network. It is then resolved: its transaction is
 	// completed or aborted, which frees the key. It is half the timeout of the requests, and the other half is left for
 	// resolving.
@@ -73,13 +75,8 @@ func (reg *register) pause(v events.Version, now time.Time) {
 	// If the intent was replaced during the proposal, do not pause. resume has been called for that replacement
 	// already, so no call would come to end the pause early.
 	b.paused = !b.resumed
-	if b.version != v {
-		b.version = v
-		b.since = now
-	}
 
-	if now.Sub(b.since) >= reg.patience(now) {
-		b.since = now
+	if b.IsOverdue(v, now, localProposer{reg.proposer}.Patience(now)) {
 		// Resolve makes requests for this key, so it cannot be called while mu is held.
 		reg.proposer.After(0, func() { reg.proposer.Resolve(reg.key) })
 	}
@@ -91,15 +88,23 @@ func (reg *register) pause(v events.Version, now time.Time) {
 	})
 }
 
-// patience returns how long an intent may block requests before it is resolved.
-func (reg *register) patience(now time.Time) time.Duration {
-	members := reg.proposer.Node.Members()
-	patience := members.WriteTimeout(2*resolveAfter, now) / 2
+// Schedule implements [replica.Resolver].
+func (h localProposer) Schedule(d time.Duration, f func()) { h.After(d, f) }
+
+// Deadline implements [replica.Resolver].
+func (h localProposer) Deadline(r *events.Request, begun time.Time) time.Time {
+	timeout := cmp.Or(peers.TimeLeft(r), h.defaultTimeout(begun))
+	return endOf(begun, timeout).Add(-pollBlocked) // the deadline is noticed only at a poll
+}
+
+// Patience returns how long an intent may block requests before it is resolved.
+func (h localProposer) Patience(now time.Time) time.Duration {
+	patience := h.Node.Members().WriteTimeout(2*resolveAfter, now) / 2
 
 	// An intent does not name the node that wrote it. If a node has just been lost, the intent may be left over from
 	// that node, and is resolved sooner. Should it belong to a running transaction instead, the abort only causes a
 	// retry.
-	if reg.proposer.Router.JustLost(now) {
+	if h.Router.JustLost(now) {
 		return patience / hurryAfterLoss
 	}
 	return patience

@@ -90,8 +90,8 @@ func (g *groupCommitter) mayBeginWith(c *call) bool {
 		return false
 	}
 
-	// Keys can commit together if they have one owner, or can be locked for a two-phase commit.
-	return s.server.node.Map().Copies() == 1 || s.server.txns.HasIntents()
+	// At every-match no two keys can commit together.
+	return s.server.txns.HasIntents()
 }
 
 // canGroup reports whether a command has the same effect within a larger transaction, on any node.
