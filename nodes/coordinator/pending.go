@@ -463,8 +463,8 @@ func (p *pending) restart(o quorum.Outcome) bool {
 		return true
 	}
 
-	// The key is locked by an intent, the pending write of a transaction, that is left over from an earlier map. No node
-	// makes the request wait for such an intent, so resolve it here and retry.
+	// The key is locked by an intent, the pending write of a transaction, that is left over from an earlier map. No
+	// node makes the request wait for such an intent, so resolve it here and retry.
 	if !p.fromBatch && o.AwaitsIntent() {
 		p.coord.Proposer.Resolve(bytes.Clone(p.request.Key))
 		if p.retryAfterRefusal() {

@@ -40,7 +40,7 @@ func TestBatch_GetsNeverGoBack(t *testing.T) {
 	}
 }
 
-// With one copy, requests do not wait for an intent left over from a map with several copies.
+// With one copy, requests wait in order for an intent that is left over from a map with several copies.
 func TestBatch_IntentsLeftToOneCopy(t *testing.T) {
 	for _, writes := range []int{decidedAfter - 1, decidedAfter} {
 		synctest.Test(t, func(t *testing.T) {
@@ -49,8 +49,8 @@ func TestBatch_IntentsLeftToOneCopy(t *testing.T) {
 			l.Change(nodetest.Three(2, 1))
 			l.start()
 			l.dropMisplaced()
-			if stale := l.Nodes["mac"].StaleIntents(); len(stale) != 1 {
-				t.Errorf("StaleIntents() = %q, want one without any wait", stale)
+			if stale := l.Nodes["mac"].StaleIntents(); len(stale) != 0 {
+				t.Errorf("StaleIntents() = %q, want none, since the transaction may be running", stale)
 			}
 			batch := l.engines["linux"].NewBatch(func() {}, func() {})
 			batch.Submit(events.OpGet, put("l1", ""))

@@ -44,8 +44,10 @@ func (c connection) Send(op events.Op, reqs []events.Request, done func([]events
 	c.messages = append(c.messages, &message{op, slices.Clone(reqs), done})
 }
 
-func newRemote(t *testing.T) *remote {
-	r := &remote{t: t, cluster: nodetest.NewCluster(t, nodetest.Three(1, 1))}
+func newRemote(t *testing.T) *remote { return newRemoteAt(t, 3) }
+
+func newRemoteAt(t *testing.T, copies events.Copies) *remote {
+	r := &remote{t: t, cluster: nodetest.NewCluster(t, nodetest.Three(1, copies))}
 	after := func(_ time.Duration, f func()) func() bool {
 		i := len(r.timers)
 		r.timers = append(r.timers, f)
@@ -215,6 +217,24 @@ func TestSend_KindsDoNotBlockEachOther(t *testing.T) {
 		tt.request.Key = []byte("k")
 		r.Send(&peers.Entry{Op: tt.op, Request: &tt.request})
 		r.want(string(tt.op) + " k")
+	}
+}
+
+// At one copy any request may wait for a lock. It holds up neither a transaction's request nor, for long, other gets.
+func TestSend_LockedKeysAtOneCopy(t *testing.T) {
+	for _, op := range []events.Op{events.OpGet, events.OpPut} {
+		r := newRemoteAt(t, 1)
+		r.fillWindow(op, events.Request{})
+		r.Send(&peers.Entry{Op: op, Request: &events.Request{Key: []byte("k"), Raw: true}})
+		r.want(string(op) + " k")
+	}
+
+	r := newRemoteAt(t, 1)
+	r.fillWindow(events.OpGet, events.Request{})
+	r.Send(r.entry(events.OpGet, "k"))
+	r.delay()
+	if got := r.received(); !strings.Contains(got, " k") {
+		t.Errorf("after one hedge delay mac has received %q, want the get of k", got)
 	}
 }
 

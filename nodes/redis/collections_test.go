@@ -180,10 +180,9 @@ func TestSets_AcrossOwners(t *testing.T) {
 	v.do("MULTI")
 	v.do("SINTER l m")
 	v.want("EXEC", "*1\r\n*1\r\n$1\r\nb\r\n")
-	if got := v.do("SMOVE l m a"); !strings.HasPrefix(got, "-CROSSSLOT") {
-		t.Errorf("SMOVE: got %q, want CROSSSLOT", got)
-	}
-	v.want("SCARD l", ":2\r\n")
+	v.want("SMOVE l m a", ":1\r\n")
+	v.want("SCARD l", ":1\r\n")
+	v.want("SCARD m", ":3\r\n")
 }
 
 func TestSets_RandomMembers(t *testing.T) {

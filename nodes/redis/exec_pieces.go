@@ -9,9 +9,9 @@ import (
 	"dht/nodes/tcp/resp"
 )
 
-// With one copy, keys with different owners cannot be in one transaction. Within MULTI, a command such as MGET, MSET or
-// DEL on such keys is therefore split into pieces: the same command once for each key. Each piece joins the other
-// commands for its owner, so that each owner still commits once. See exec.go for the other steps.
+// A MULTI that is too large for a two-phase commit is split by owner. At one copy, a command such as MGET, MSET or DEL
+// on keys with different owners is therefore cut into pieces: the same command once for each key. Each piece joins the
+// other commands for its owner, so that each owner still commits once. See exec.go for the other steps.
 
 // splitByKey fills e.calls, and returns the number of pieces of each call. That is 1 for a call that stays whole.
 func (e *execution) splitByKey(calls []call) (counts []int) {

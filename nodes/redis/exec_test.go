@@ -189,15 +189,3 @@ func TestMulti_PublishesAfterTheWrites(t *testing.T) {
 		t.Errorf("got the messages and key counts %s, want a:3 b:3 c:3", got)
 	}
 }
-
-func TestScripts_CrossSlotNamesTheRemedy(t *testing.T) {
-	t.Parallel()
-	for hashTags, want := range map[bool]string{false: "; set hash_tags = true ", true: "; give the keys the same {tag}"} {
-		c := nodetest.Three(1, 1)
-		c.HashTags = hashTags
-		v := connect(t, serve(t, nodetest.NewCluster(t, c), redistest.Options{}).addr("mac"))
-		if got := v.do(`EVAL "return 1" 2 l1 m1`); !strings.HasPrefix(got, "-CROSSSLOT ") || !strings.Contains(got, want) {
-			t.Errorf("hash_tags = %t: got %q, want CROSSSLOT with advice", hashTags, got)
-		}
-	}
-}

@@ -99,14 +99,8 @@ func TestMulti_SeveralKeys(t *testing.T) {
 		v.want("WATCH l1 m1", "+OK\r\n")
 		v.want("MULTI", "+OK\r\n")
 		v.want("SET l1 x", "+QUEUED\r\n")
-		if copies == 3 { // all keys have the same owners
-			v.want("EXEC", "*1\r\n+OK\r\n")
-			continue
-		}
-		if got := v.do("EXEC"); !strings.HasPrefix(got, "-EXECABORT Transaction discarded: keys were watched") {
-			t.Errorf("EXEC: got %q, want EXECABORT", got)
-		}
-		v.want("GET l1", "$-1\r\n")
+		v.want("EXEC", "*1\r\n+OK\r\n")
+		v.want("GET l1", "$1\r\nx\r\n")
 	}
 }
 

@@ -109,14 +109,15 @@ func TestRefusals_OfKeysWithSeveralOwners(t *testing.T) {
 	v.fillHash("mfull")
 	v.wantPipeline(
 		"SET l 1 => +OK",
-		"RENAME l m => -REFUSED",
-		"EVAL 'return 1' 2 l m => -CROSSSLOT",
+		"RENAME l m => +OK",
+		scriptOnTooManyKeys()+" => -CROSSSLOT",
 		"MULTI => +OK",
 		"SET l 2 => +QUEUED",
 		"HSET mfull b 1 => +QUEUED",
-		"EXEC => *2 +OK -TOOLARGE",
+		"EXEC => -TOOLARGE",
+		"EXISTS l => :0",
 	)
-	wantRefusals(t, s, "linux several-owners RENAME,EVAL 2", "linux collection-full EXEC mfull 1")
+	wantRefusals(t, s, "linux several-owners EVAL 1", "linux collection-full EXEC mfull 1")
 }
 
 // A transaction that loses a race runs its commands again.

@@ -129,7 +129,8 @@ func parseIntent(r *events.Record) (intent.Intent, bool) {
 }
 
 // missingNode returns the node for which the intent in r is stuck, or "". Only the primary's owner knows whether a
-// transaction has committed. A committed primary must keep its intent, as the proof, until all secondaries are released.
+// transaction has committed. A committed primary must keep its intent, as the proof, until all secondaries are
+// released.
 func (n *nodeUnderMap) missingNode(r *events.Record, now time.Time) string {
 	in, ok := parseIntent(r)
 	if !ok || n.Map.Copies() != 1 {

@@ -59,10 +59,11 @@ const PollBlocked = 50 * time.Millisecond
 
 // waitQueue is the requests that wait for one key.
 type waitQueue struct {
-	key       []byte
-	waiting   []*waiter
-	heldUntil time.Time
-	blocker   Blocker
+	key     []byte
+	waiting []*waiter
+	isHeld  bool
+	holds   int // so far; it tells a timer whether its hold is the current one
+	blocker Blocker
 
 	woken   bool // a call of check is due at once
 	polling bool // one is due within PollBlocked
@@ -119,7 +120,6 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 		return true
 	}
 
-	now := b.node.Clock.Now()
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	q := ws.queues[string(r.Key)]
@@ -127,13 +127,13 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 	switch {
 	case r.Raw:
 		if q != nil {
-			q.heldUntil = time.Time{}
+			q.isHeld = false
 			b.freed = append(b.freed, q)
 		}
 		return true
 	case b.reqs[i].Update == events.UpdateStep:
-		return !locked && !q.isHeld(now)
-	case locked, q.blocks(b.repeats, now), ws.queues[string(otherKey(r))].blocks(b.repeats, now):
+		return !locked && (q == nil || !q.isHeld)
+	case locked, q.blocks(b.repeats), ws.queues[string(otherKey(r))].blocks(b.repeats):
 		ws.keep(b, i)
 		return false
 	}
@@ -143,10 +143,28 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 		ws.remove(w)
 	}
 	if r.Reserve && r.Update == events.UpdateRead {
-		// The hold must last until the transaction's write arrives, which slow links and disks delay.
-		ws.queueOf(r.Key).heldUntil = now.Add(PollBlocked + b.node.members.WriteTimeout(0, now)/8)
+		ws.hold(r.Key)
 	}
 	return true
+}
+
+// hold blocks key until a raw request for it arrives, or for a short time. The caller holds mu.
+func (ws *waiters) hold(key []byte) {
+	q := ws.queueOf(key)
+	q.holds++
+	q.isHeld = true
+	nth := q.holds
+
+	// The hold must last until the transaction's write arrives, which slow links and disks delay.
+	lasts := PollBlocked + ws.node.members.WriteTimeout(0, ws.node.Clock.Now())/8
+	(*ws.resolver.Load()).Schedule(lasts, func() {
+		ws.mu.Lock()
+		defer ws.mu.Unlock()
+		if q.holds == nth && q.isHeld {
+			q.isHeld = false
+			ws.wakeLocked(q)
+		}
+	})
 }
 
 // otherKey returns the second key of a rename, and nil for any other request.
@@ -157,12 +175,9 @@ func otherKey(r *events.Request) []byte {
 	return r.Other
 }
 
-// isHeld reports whether a transaction holds the key. q may be nil.
-func (q *waitQueue) isHeld(now time.Time) bool { return q != nil && now.Before(q.heldUntil) }
-
 // blocks reports whether w, which is nil for a new request, has to wait for a hold or an earlier request. q may be nil.
-func (q *waitQueue) blocks(w *waiter, now time.Time) bool {
-	return q != nil && (q.isHeld(now) || len(q.waiting) > 0 && q.waiting[0] != w)
+func (q *waitQueue) blocks(w *waiter) bool {
+	return q != nil && (q.isHeld || len(q.waiting) > 0 && q.waiting[0] != w)
 }
 
 // keep makes entry i of b wait, unless too many requests do. The caller holds mu.
@@ -265,7 +280,7 @@ func (ws *waiters) check(q *waitQueue) {
 	patience := resolver.Patience(now)
 
 	ws.mu.Lock()
-	free := !record.IsIntent() && !q.isHeld(now)
+	free := !record.IsIntent() && !q.isHeld
 	var ready, failed []*waiter
 	for _, w := range slices.Clone(q.waiting) {
 		switch {
@@ -279,7 +294,7 @@ func (ws *waiters) check(q *waitQueue) {
 		}
 	}
 	overdue := record.IsIntent() && len(q.waiting) > 0 && q.blocker.IsOverdue(record.Version, now, patience)
-	ws.pollOrDrop(q, now)
+	ws.pollOrDrop(q)
 	ws.mu.Unlock()
 
 	for _, w := range failed {
@@ -294,9 +309,9 @@ func (ws *waiters) check(q *waitQueue) {
 }
 
 // pollOrDrop schedules the next check of q, or drops q if it has no use any more. The caller holds mu.
-func (ws *waiters) pollOrDrop(q *waitQueue, now time.Time) {
+func (ws *waiters) pollOrDrop(q *waitQueue) {
 	switch {
-	case len(q.waiting) > 0 || q.isHeld(now):
+	case len(q.waiting) > 0 || q.isHeld:
 		ws.checkAfter(PollBlocked, q, &q.polling)
 	case ws.queues[string(q.key)] == q:
 		delete(ws.queues, string(q.key))

@@ -93,7 +93,7 @@ func TestWrite_ReadOwnsItsValue(t *testing.T) {
 	}
 }
 
-// An intent from a map with several copies locks its key until repair finds and resolves it.
+// An intent locks its key until repair finds and resolves it.
 func TestWrite_LeftoverIntent(t *testing.T) {
 	for _, kind := range []events.Update{events.UpdateSet, events.UpdateInstall} {
 		b := newFixture(t, "linux", cluster(1, 1))
@@ -111,6 +111,10 @@ func TestWrite_LeftoverIntent(t *testing.T) {
 		for _, r := range []events.Request{update(events.UpdateAppend, "l1", "x"), rename} {
 			b.want(b.one(events.OpUpdate, r), events.ErrBusy.Status(), events.ErrBusy)
 		}
+		if stale := b.StaleIntents(); len(stale) > 0 {
+			t.Errorf("after a raw %s the intents %s are stale at once", kind, stale)
+		}
+		b.now = b.now.Add(time.Minute)
 		if got := fmt.Sprintf("%s", b.StaleIntents()); got != "[l1]" {
 			t.Errorf("after a raw %s the stale intents are %s, want [l1]", kind, got)
 		}

@@ -15,7 +15,7 @@ func TestGroupCommit_LargeTransactionsQueue(t *testing.T) {
 		for k := range 100 {
 			member.Add(fmt.Append(nil, i, k))
 		}
-		if leads := g.join(member); leads != (i == 0) {
+		if leads := g.join(member, ""); leads != (i == 0) {
 			t.Fatalf("transaction %d: join = %v", i, leads)
 		}
 	}
@@ -39,10 +39,28 @@ func TestGroupCommit_SeparatesLevelsAndTenants(t *testing.T) {
 		{level: events.LevelAll, Tenant: "blog"},
 	} {
 		member.Add([]byte("hot"))
-		if !g.join(member) {
+		if !g.join(member, "") {
 			t.Errorf("transaction %d has joined another group", i)
 		}
 	}
+}
+
+// At one copy, a transaction must not come to depend on a node that owns none of its keys.
+func TestGroupCommit_SeparatesSoleOwners(t *testing.T) {
+	atOneAndThreeCopies(t, "a shared key", func(t *testing.T, f *fixture) {
+		var leaders int
+		for _, names := range []string{"l1 l2", "l1", "l1 m1", "m2 l1"} {
+			member := &Txn{}
+			member.Add(keys(names)...)
+			if f.groups.join(member, f.soleOwners(member.Keys)) {
+				leaders++
+			}
+		}
+
+		if want := map[events.Copies]int{1: 2, 3: 1}[f.node.Map().Copies()]; leaders != want {
+			t.Errorf("there are %d groups, want %d", leaders, want)
+		}
+	})
 }
 
 // A key that is listed twice would conflict with its own lock.

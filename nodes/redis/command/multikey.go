@@ -10,9 +10,9 @@ import (
 	"dht/events"
 )
 
-// This file has the commands whose result depends on several keys, such as MSETNX, COPY and RENAMENX. Keys with
-// different owners cannot always be in one transaction, so each command also works without one; see [atomicIfPossible].
-// The second half of the file executes commands with very many keys a slice at a time.
+// This file has the commands whose result depends on several keys, such as MSETNX, COPY and RENAMENX. Their keys cannot
+// always be in one transaction, so each command also works without one; see [atomicIfPossible]. The second half of the
+// file executes commands with very many keys a slice at a time.
 
 // atomicIfPossible wraps a command whose result depends on several keys. It runs the command in a transaction if
 // the keys can change together and the values fit. Otherwise each key changes atomically by itself, and other clients

@@ -112,7 +112,7 @@ func replySMove(env *Env, c *Call) error {
 	keys := c.Args[1:3]
 	if env.View() == nil && !env.Txns.CanCommit(keys) {
 		return Error("CROSSSLOT Keys in request don't hash to the same slot: " +
-			"SMOVE needs several copies, or keys with the same owner")
+			`SMOVE is not available at copies = "every-match"`)
 	}
 
 	return env.Executor.Atomically(c, keys, func() error {

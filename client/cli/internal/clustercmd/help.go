@@ -76,7 +76,7 @@ flags. If too few nodes remain for the copies, a node whose rule is "nothing" or
 ends in "only" then gets all keys.
 
 A node that is down can be removed as well. If it may hold the only copy of
-some keys, you must pass --lose-keys.
+some keys, you must pass --lose-keys. That may undo its unfinished transactions.
 
 For a node that is leaving already, the command waits for its keys to move, or
 gives it up if it is down or has lost its data.`
@@ -106,7 +106,8 @@ With several copies, it does so if the other nodes are empty too.
 
 This command confirms that the data is lost. The node then reports its former
 keys as not found, and accepts writes. Copies on other nodes are not given up.
-With several copies, run it for each node that dht status names.
+With several copies, run it for each node that dht status names. A transaction
+that the node had not finished may be undone, even if it was acknowledged.
 
 Then load a dump with --missing, which keeps the newer values of other keys.
 Keys that were deleted since the dump return, also on the other nodes.`

@@ -95,6 +95,6 @@ func resolveIntents(dir string, intents []events.Record) (resolved []events.Reco
 		return resolved, nil
 	}
 	return resolved, fmt.Errorf("%w: the dump lacks %s of a transaction whose outcome this directory does not "+
-		"record: %s; start the node and dump the running cluster, or try the directory of another node",
+		"record: %s; start the node and dump the running cluster, or with several copies try another directory",
 		events.ErrBusy, app.Plural(len(locked), "key"), strings.Join(locked, ", "))
 }

@@ -1,0 +1,247 @@
+package coordinator_test
+
+import (
+	"fmt"
+	"maps"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/nodetest"
+	"dht/nodes/paxos"
+	"dht/nodes/replica"
+)
+
+// newSoleLedger returns a ledger at one copy. linux has l1, which is the primary, and mac has m1.
+func newSoleLedger(t *testing.T) *ledger {
+	l := &ledger{Cluster: nodetest.NewCluster(t, nodetest.Three(1, 1)), t: t}
+	l.RunClock()
+	l.start()
+	l.do(events.OpPut, put("l1", "old"))
+	l.do(events.OpPut, put("m1", "old"))
+	return l
+}
+
+// lose makes the other nodes count the named one as down.
+func (l *ledger) lose(name string) {
+	for range 100 {
+		l.Advance(200 * time.Millisecond)
+		for _, from := range l.Nodes {
+			for _, to := range l.Nodes {
+				if from != to && from.Name != name {
+					_ = to.HandlePeerInfo(from.Info(), events.PathNATS)
+				}
+			}
+		}
+	}
+}
+
+// ask sends a message straight to a node, as a plain client does, and returns a function that waits for the answers.
+func (l *ledger) ask(node string, op events.Op, reqs ...events.Request) (await func() []events.Answer) {
+	done := make(chan []events.Answer, 1)
+	l.Nodes[node].Do(op, reqs, func(answers []events.Answer) { done <- append([]events.Answer(nil), answers...) })
+	return func() []events.Answer { return <-done }
+}
+
+func (l *ledger) list(node string, limit int) string {
+	var keys []string
+	for _, a := range l.ask(node, events.OpKeys, events.Request{Limit: limit})() {
+		keys = append(keys, string(a.Key))
+	}
+	return strings.TrimSpace(strings.Join(keys, " "))
+}
+
+// creations returns changes that create l0, which is then the primary, and m0.
+func (l *ledger) creations() (all []coordinator.Change) {
+	for _, key := range []string{"l0", "m0"} {
+		c := coordinator.Change{Read: l.get(key), Write: put(key, "new")}
+		c.Write.Update, c.Write.If = events.UpdateSet, events.IfAbsent
+		all = append(all, c)
+	}
+	return all
+}
+
+func appendTo(key, suffix string) events.Request {
+	r := put(key, suffix)
+	r.Update = events.UpdateAppend
+	return r
+}
+
+// Wherever the committing node stops, plain gets find all of the transaction or none, and no error.
+func TestOneCopy_NodeStops(t *testing.T) {
+	for writes := range commitWrites + 1 {
+		synctest.Test(t, func(t *testing.T) {
+			l := newSoleLedger(t)
+			if err := l.commit(l.changes(), writes); (err == nil) != (writes >= decidedAfter) {
+				t.Errorf("after %d writes: %v", writes, err)
+			}
+
+			secondary := l.ask("mac", events.OpGet, put("m1", ""))()[0]
+			primary := l.ask("linux", events.OpGet, put("l1", ""))()[0]
+			if got := fmt.Sprintf("%s %s", primary.Value, secondary.Value); got != valuesAfter(writes) {
+				t.Errorf("after %d writes the keys are %q, want %q", writes, got, valuesAfter(writes))
+			}
+		})
+	}
+}
+
+// Requests that wait keep their order for each key, also around a rename, and other keys pass them.
+func TestOneCopy_BlockedRequestsKeepTheirOrder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		begun := time.Now()
+
+		first := l.ask("mac", events.OpGet, put("m1", ""))
+		l.ask("mac", events.OpUpdate, appendTo("m1", "1"), appendTo("m1", "2"))
+		l.ask("mac", events.OpUpdate, events.Request{Key: []byte("m1"), Other: []byte("m2"), Update: events.UpdateRename})
+		last := l.ask("mac", events.OpUpdate, appendTo("m2", "3"))
+
+		if a := l.ask("mac", events.OpPut, put("m3", "free"))()[0]; a.Status != events.StatusStored || time.Since(begun) > 0 {
+			t.Errorf("another key is %s after %v, want it stored at once", a.Status, time.Since(begun))
+		}
+		last()
+		if got := fmt.Sprintf("%s %s", first()[0].Value, l.get("m2").Value); got != "new new123" {
+			t.Errorf("the first get and the renamed key are %q, want %q", got, "new new123")
+		}
+	})
+}
+
+func TestOneCopy_RenameWaitsForItsTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		l.do(events.OpPut, put("m2", "renamed"))
+		_ = l.commit(l.changes(), decidedAfter)
+
+		l.ask("mac", events.OpUpdate, events.Request{Key: []byte("m2"), Other: []byte("m1"), Update: events.UpdateRename})()
+		l.want("new renamed")
+	})
+}
+
+// A key whose transaction needs a node that is down fails at once, and names that node. A committed primary can still
+// be read, but no write may replace it.
+func TestOneCopy_StuckKeys(t *testing.T) {
+	for _, tt := range []struct{ down, node, key, value string }{
+		{down: "linux", node: "mac", key: "m1"},
+		{down: "mac", node: "linux", key: "l1", value: "new"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newSoleLedger(t)
+			_ = l.commit(l.changes(), decidedAfter)
+			l.lose(tt.down)
+			begun := time.Now()
+
+			write := l.ask(tt.node, events.OpPut, put(tt.key, "other"))()[0]
+			if err := write.Err(); !replica.IsStuck(err) || !strings.Contains(err.Error(), tt.down+" is down") {
+				t.Errorf("put of %s: %v, want an error that names %s", tt.key, err, tt.down)
+			}
+			read := l.ask(tt.node, events.OpGet, put(tt.key, ""))()[0]
+			if string(read.Value) != tt.value || replica.IsStuck(read.Err()) != (tt.value == "") {
+				t.Errorf("get of %s: %q, %v; want %q", tt.key, read.Value, read.Err(), tt.value)
+			}
+			if waited := time.Since(begun); waited > 0 {
+				t.Errorf("the requests have waited %v", waited)
+			}
+
+			if stored, _ := l.Nodes[tt.node].Store.Get([]byte(tt.key)); stored.Version == read.Version {
+				t.Error("the get has returned the version of the intent, by which a raw write could replace that")
+			}
+			if got := l.Nodes[tt.node].Info().StuckKeys; !maps.Equal(got, map[string]int{tt.down: 1}) {
+				t.Errorf("StuckKeys = %v, want 1 for %s", got, tt.down)
+			}
+		})
+	}
+}
+
+// A listing has a new key once its transaction has committed, and not before.
+func TestOneCopy_ListingOfNewKeys(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		writes int
+		down   string
+		limit  int
+		want   string
+	}{
+		{name: "committed", writes: decidedAfter, want: "m0 m1"},
+		{name: "undecided", writes: decidedAfter - 1, want: "m1"},
+		{name: "stuck", writes: decidedAfter - 1, down: "linux", want: "m1"},
+		{name: "stuck, and alone on its page", writes: decidedAfter - 1, down: "linux", limit: 1, want: "m1"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newSoleLedger(t)
+			_ = l.commit(l.creations(), tt.writes)
+			if tt.down != "" {
+				l.lose(tt.down)
+			}
+
+			if got := l.list("mac", tt.limit); got != tt.want {
+				t.Errorf("%s: mac lists %q, want %q", tt.name, got, tt.want)
+			}
+		})
+	}
+}
+
+// A hold delays other writes until the transaction's own has arrived, or for a short time.
+func TestOneCopy_Hold(t *testing.T) {
+	for holderWrites, want := range map[bool]string{true: "own+", false: "old+"} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newSoleLedger(t)
+			held := l.ask("mac", events.OpUpdate, paxos.HoldKey([]byte("m1")))()[0]
+			delayed := l.ask("mac", events.OpUpdate, appendTo("m1", "+"))
+			synctest.Wait()
+
+			if holderWrites {
+				own := put("m1", "own")
+				own.Update, own.If, own.Before, own.Raw = events.UpdateSet, events.IfVersion, held.Version, true
+				l.ask("mac", events.OpUpdate, own)()
+			}
+			delayed()
+			l.want("old " + want)
+		})
+	}
+}
+
+// A request does not wait beyond its deadline, and is not executed afterwards.
+func TestOneCopy_WaitEndsAtDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		hurried := put("m1", "late")
+		hurried.Left = 300
+
+		begun := time.Now()
+		a := l.ask("mac", events.OpPut, hurried)()[0]
+		if waited := time.Since(begun); !replica.IsLocked(a.Err()) || waited >= 300*time.Millisecond {
+			t.Errorf("got %v after %v, want a refusal within 300 ms", a.Err(), waited)
+		}
+		l.want("new new")
+	})
+}
+
+// After a change of the map, a put at the primary's new owner hides the proof of the commit. The other keys must get
+// their new values all the same.
+func TestOneCopy_PutHidesMovingPrimary(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		primary, _ := l.Nodes["linux"].Store.Get([]byte("l1"))
+		primary.Key = []byte("l1")
+		l.Change(nodetest.Swapped(2))
+		l.start()
+		l.do(events.OpPut, put("l1", "put"))
+
+		if got := l.get("m1").Value; string(got) != string(events.ErrBusy) {
+			t.Errorf("m1 is %q while the old owner has the proof, want it busy", got)
+		}
+
+		finished := make(chan error, 1)
+		l.engines["linux"].Proposer.Finish(primary, func(err error) { finished <- err })
+		if err := <-finished; err != nil {
+			t.Fatal(err)
+		}
+		l.want("put new")
+	})
+}
