@@ -25,20 +25,6 @@ func newSoleLedger(t *testing.T) *ledger {
 	return l
 }
 
-// lose makes the other nodes count the named one as down.
-func (l *ledger) lose(name string) {
-	for range 100 {
-		l.Advance(200 * time.Millisecond)
-		for _, from := range l.Nodes {
-			for _, to := range l.Nodes {
-				if from != to && from.Name != name {
-					_ = to.HandlePeerInfo(from.Info(), events.PathNATS)
-				}
-			}
-		}
-	}
-}
-
 // ask sends a message straight to a node, as a plain client does, and returns a function that waits for the answers.
 func (l *ledger) ask(node string, op events.Op, reqs ...events.Request) (await func() []events.Answer) {
 	done := make(chan []events.Answer, 1)
@@ -131,7 +117,7 @@ func TestOneCopy_StuckKeys(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			l := newSoleLedger(t)
 			_ = l.commit(l.changes(), decidedAfter)
-			l.lose(tt.down)
+			l.Lose(tt.down)
 			begun := time.Now()
 
 			write := l.ask(tt.node, events.OpPut, put(tt.key, "other"))()[0]
@@ -174,7 +160,7 @@ func TestOneCopy_ListingOfNewKeys(t *testing.T) {
 			l := newSoleLedger(t)
 			_ = l.commit(l.creations(), tt.writes)
 			if tt.down != "" {
-				l.lose(tt.down)
+				l.Lose(tt.down)
 			}
 
 			if got := l.list("mac", tt.limit); got != tt.want {

@@ -352,10 +352,9 @@ func (p *pending) agreed() (best *events.Answer) {
 func (p *pending) beginOperation() {
 	c := p.coord
 	// Without a coordinator, an update that only reads continues as a get, which consults the earlier owners.
-	if p.request.Update == events.UpdateRead && p.request.To == "" {
+	if r := p.request; r.Update == events.UpdateRead && r.To == "" && r.Fence.IsZero() {
 		p.op = events.OpGet
-		p.request.Update = ""
-		p.request.Reserve = false
+		p.request = events.Request{Key: r.Key, Head: r.Head, Raw: r.Raw, Level: r.Level, Map: r.Map, Left: r.Left}
 	}
 
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,

@@ -60,12 +60,7 @@ func (n *nodeUnderMap) awaitGets(reqs []events.Request, answers []events.Answer,
 		for k, i := range blocked {
 			answers[i] = read[k]
 		}
-		n.RecordAnswers(events.OpGet, reqs, answers, begun)
-		if n.reportsExpiry(answers) { // this may be the store's goroutine, which must not call the store
-			n.schedule(func() { n.afterExpiryIsDurable(func() { reply(answers) }) })
-			return
-		}
-		reply(answers)
+		n.replyToRead(events.OpGet, reqs, answers, begun, reply)
 	})
 }
 
@@ -79,7 +74,8 @@ func (n *nodeUnderMap) awaitListing(reqs []events.Request, answers []events.Answ
 	}
 
 	n.readInTurn(reads, begun, func([]events.Answer) {
-		n.schedule(func() {
+		// This may be the store's goroutine, which must not read from the store.
+		(*n.waiters.resolver.Load()).Schedule(0, func() {
 			listed := n.current.Load().keys(&reqs[0], true /* settled */)
 			n.replyToRead(events.OpKeys, reqs, listed, begun, reply)
 		})
@@ -95,8 +91,6 @@ func (n *nodeUnderMap) readInTurn(reads []events.Request, begun time.Time, reply
 	b.isInternal = true
 	b.submit(nil)
 }
-
-func (n *Node) schedule(f func()) { (*n.waiters.resolver.Load()).Schedule(0, f) }
 
 // isBeingCreated reports whether key exists only as the intent of a transaction that is not known here to have
 // committed. A key that has yet to move does not count, because a listing cannot wait for it.

@@ -95,6 +95,23 @@ func TestDeparture_Verdict(t *testing.T) {
 	}
 }
 
+func TestCheckNoKeysLost_NamesTransactions(t *testing.T) {
+	cluster := mapOf(1, 1, "ay", nil)
+	current, err := placement.New(cluster)
+	if err != nil {
+		t.Fatal(err)
+	}
+	a := reporting(cluster)
+	a.Name = "a"
+	a.Info.StuckKeys = map[string]int{"y": 2, "z": 5}
+
+	const want = "or pass --lose-keys, which may also undo the unfinished transactions on 2 other keys"
+	err = checkNoKeysLost([]client.NodeStatus{a, {Name: "y"}}, current, []string{"y"})
+	if !strings.HasSuffix(fmt.Sprint(err), want) {
+		t.Errorf("got %v, want it to end in %q", err, want)
+	}
+}
+
 // Two dead nodes are drained in turn. Unless the first change is complete, keys may be on only those two.
 func TestMarkLost_SecondDeadNode(t *testing.T) {
 	first := mapOf(2, 3, "abcy", map[string]uint64{"x": 2})
