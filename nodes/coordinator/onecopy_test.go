@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -121,7 +122,7 @@ func TestOneCopy_StuckKeys(t *testing.T) {
 			begun := time.Now()
 
 			write := l.ask(tt.node, events.OpPut, put(tt.key, "other"))()[0]
-			if err := write.Err(); !replica.IsStuck(err) || !strings.Contains(err.Error(), tt.down+" is down") {
+			if err := write.Err(); !replica.IsStuck(err) || !strings.Contains(err.Error(), tt.down+" is unavailable") {
 				t.Errorf("put of %s: %v, want an error that names %s", tt.key, err, tt.down)
 			}
 			read := l.ask(tt.node, events.OpGet, put(tt.key, ""))()[0]
@@ -140,6 +141,39 @@ func TestOneCopy_StuckKeys(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Once the missing node is back, the first request for a key does not wait for its transaction any longer.
+func TestOneCopy_OldIntentIsResolvedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		time.Sleep(1500 * time.Millisecond) // in virtual time
+
+		begun := time.Now()
+		l.want("new new")
+		if waited := time.Since(begun); waited > 0 {
+			t.Errorf("the gets have waited %v", waited)
+		}
+	})
+}
+
+// A node that is about to stop lets the transactions finish that have locked its keys, and takes part in no others.
+func TestOneCopy_StopLocking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		time.AfterFunc(100*time.Millisecond, func() { l.engines["linux"].Proposer.Resolve([]byte("l1")) })
+
+		mac := l.Nodes["mac"]
+		mac.StopLocking()
+		if locked := mac.Info().LockedKeys; locked > 0 {
+			t.Errorf("mac still has %d locked keys", locked)
+		}
+		if err := l.commit(l.creations(), commitWrites); !errors.Is(err, events.ErrOwnerOffline) {
+			t.Errorf("a further commit returns %v, want it refused", err)
+		}
+	})
 }
 
 // A listing has a new key once its transaction has committed, and not before.

@@ -76,7 +76,7 @@ func (reg *register) pause(v events.Version, now time.Time) {
 	// already, so no call would come to end the pause early.
 	b.paused = !b.resumed
 
-	if b.IsOverdue(v, now, localProposer{reg.proposer}.Patience(now)) {
+	if b.IsOverdue(v, now /* begun */, now, localProposer{reg.proposer}.Patience(now)) {
 		// Resolve makes requests for this key, so it cannot be called while mu is held.
 		reg.proposer.After(0, func() { reg.proposer.Resolve(reg.key) })
 	}
@@ -96,6 +96,9 @@ func (h localProposer) Deadline(r *events.Request, begun time.Time) time.Time {
 	timeout := cmp.Or(peers.TimeLeft(r), h.defaultTimeout(begun))
 	return endOf(begun, timeout).Add(-pollBlocked) // the deadline is noticed only at a poll
 }
+
+// IsUnresponsive implements [replica.Resolver].
+func (h localProposer) IsUnresponsive(node string) bool { return h.Router.Node(node).IsUnresponsive() }
 
 // Patience returns how long an intent may block requests before it is resolved.
 func (h localProposer) Patience(now time.Time) time.Duration {

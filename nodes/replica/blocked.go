@@ -24,7 +24,7 @@ func (n *nodeUnderMap) blockedReads(op events.Op, reqs []events.Request, answers
 		switch {
 		case op == events.OpGet && a.Subcode == events.SubcodeKeyLocked && n.decidesAlone(reqs[i].Key):
 			blocked = append(blocked, i)
-		// A listing shows an intent with a size of 0.
+		// A listing shows such a key with a size of 0.
 		case op == events.OpKeys && a.Key != nil && a.Bytes == 0 && n.HoldsIntent(a.Key) && n.isBeingCreated(a.Key):
 			blocked = append(blocked, i)
 		}
@@ -125,7 +125,7 @@ func parseIntent(r *events.Record) (intent.Intent, bool) {
 // missingNode returns the node for which the intent in r is stuck, or "". Only the primary's owner knows whether a
 // transaction has committed. A committed primary must keep its intent, as the proof, until all secondaries are
 // released.
-func (n *nodeUnderMap) missingNode(r *events.Record, now time.Time) string {
+func (n *nodeUnderMap) missingNode(r *events.Record, isMissing func(node string) bool) string {
 	in, ok := parseIntent(r)
 	if !ok || n.Map.Copies() != 1 {
 		return ""
@@ -138,7 +138,7 @@ func (n *nodeUnderMap) missingNode(r *events.Record, now time.Time) string {
 
 	var buf [8]int
 	for _, key := range needed {
-		if name := n.Map.NodeName(n.Map.Owners(key, buf[:0])[0]); name != n.Name && !n.members.Up(name, now) {
+		if name := n.Map.NodeName(n.Map.Owners(key, buf[:0])[0]); name != n.Name && isMissing(name) {
 			return name
 		}
 	}
@@ -147,13 +147,15 @@ func (n *nodeUnderMap) missingNode(r *events.Record, now time.Time) string {
 
 // stuckKeys counts the keys whose intents are stuck, by the node that they need.
 func (n *nodeUnderMap) stuckKeys(now time.Time) (counts map[string]int) {
-	if n.Map.Copies() != 1 || len(n.members.Down(now)) == 0 {
+	down := n.members.Down(now)
+	if n.Map.Copies() != 1 || len(down) == 0 {
 		return nil
 	}
+	isDown := func(name string) bool { return slices.Contains(down, name) }
 
 	for _, key := range n.intents.keys() {
 		record, _ := n.Store.Get(key) // a damaged record is no intent
-		if name := n.missingNode(&record, now); name != "" {
+		if name := n.missingNode(&record, isDown); name != "" {
 			if counts == nil {
 				counts = map[string]int{}
 			}
@@ -165,8 +167,8 @@ func (n *nodeUnderMap) stuckKeys(now time.Time) (counts map[string]int) {
 
 // StuckError returns the error for a key that stays locked until the named node is back.
 func StuckError(node string, key []byte) error {
-	return events.SubcodeKeyLocked.Errorf(
-		"%w: %s is down, and is needed to finish a transaction on %.64q; nothing was done", events.ErrOwnerOffline, node, key)
+	return events.SubcodeKeyLocked.Errorf("%w: %s is unavailable, and is needed to finish a transaction on %.64q; "+
+		"nothing was done, see dht status", events.ErrOwnerOffline, node, key)
 }
 
 // IsStuck reports whether err comes from [StuckError], on any node.

@@ -17,6 +17,8 @@ type Resolver interface {
 	Deadline(r *events.Request, begun time.Time) time.Time
 	// Patience returns how long an intent may block requests before it is resolved.
 	Patience(now time.Time) time.Duration
+	// IsUnresponsive reports whether the named node has stopped answering, although it may not count as down yet.
+	IsUnresponsive(node string) bool
 	// Resolve completes or aborts the transactions that lock keys, in the background.
 	Resolve(keys ...[]byte)
 }
@@ -72,14 +74,15 @@ type waitQueue struct {
 // Blocker tracks how long an intent has blocked a key.
 type Blocker struct {
 	Version events.Version
-	since   time.Time // when it was first met, or last reported as overdue
+	since   time.Time // when it began to block, or was last reported as overdue
 }
 
-// IsOverdue reports whether the intent with version v is to be resolved now, which is once in each period of patience.
-func (b *Blocker) IsOverdue(v events.Version, now time.Time, patience time.Duration) bool {
+// IsOverdue reports whether the intent with version v, which has been there since at least the time begun, is to be
+// resolved now. That is once in each period of patience.
+func (b *Blocker) IsOverdue(v events.Version, begun, now time.Time, patience time.Duration) bool {
 	if b.Version != v {
 		b.Version = v
-		b.since = now
+		b.since = begun
 	}
 	if now.Sub(b.since) < patience {
 		return false
@@ -276,7 +279,9 @@ func (ws *waiters) check(q *waitQueue) {
 	// After an error the key counts as free, so that each request meets that error itself.
 	record, _ := n.Store.Get(q.key)
 	record.Key = q.key
-	missing := n.missingNode(&record, now)
+	isDown := func(name string) bool { return !n.members.Up(name, now) }
+	isStuck := n.missingNode(&record, isDown) != ""
+	lockedAt := n.intents.notedAt(q.key, now)
 	patience := resolver.Patience(now)
 
 	ws.mu.Lock()
@@ -285,7 +290,7 @@ func (ws *waiters) check(q *waitQueue) {
 	for _, w := range slices.Clone(q.waiting) {
 		switch {
 		case w.resubmitted:
-		case missing != "", !now.Before(w.deadline):
+		case isStuck, !now.Before(w.deadline):
 			ws.remove(w)
 			failed = append(failed, w)
 		case free, w.batch.node.Map != n.Map: // under a superseded map it is refused, and its sender retries
@@ -293,11 +298,13 @@ func (ws *waiters) check(q *waitQueue) {
 			ready = append(ready, w)
 		}
 	}
-	overdue := record.IsIntent() && len(q.waiting) > 0 && q.blocker.IsOverdue(record.Version, now, patience)
+	overdue := record.IsIntent() && len(q.waiting) > 0 && q.blocker.IsOverdue(record.Version, lockedAt, now, patience)
 	ws.pollOrDrop(q)
 	ws.mu.Unlock()
 
 	for _, w := range failed {
+		// A node that hangs counts as down only after the request has timed out.
+		missing := n.missingNode(&record, func(name string) bool { return isDown(name) || resolver.IsUnresponsive(name) })
 		w.finish(w.batch.node.answerBlocked(w.request(), w.owner, &record, missing))
 	}
 	for _, w := range ready {
