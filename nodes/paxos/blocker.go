@@ -97,8 +97,10 @@ func (h localProposer) Deadline(r *events.Request, begun time.Time) time.Time {
 	return endOf(begun, timeout).Add(-pollBlocked) // the deadline is noticed only at a poll
 }
 
-// IsUnresponsive implements [replica.Resolver].
-func (h localProposer) IsUnresponsive(node string) bool { return h.Router.Node(node).IsUnresponsive() }
+// HasAnswered implements [replica.Resolver].
+func (h localProposer) HasAnswered(node string, since time.Time) bool {
+	return !h.Router.Node(node).LastAnswer().Before(since)
+}
 
 // Patience returns how long an intent may block requests before it is resolved.
 func (h localProposer) Patience(now time.Time) time.Duration {

@@ -238,6 +238,24 @@ func TestSend_LockedKeysAtOneCopy(t *testing.T) {
 	}
 }
 
+// At one copy a late get says nothing about its node, but a late ping does.
+func TestSend_HealthAtOneCopy(t *testing.T) {
+	for _, answersPings := range []bool{true, false} {
+		r := newRemoteAt(t, 1)
+		r.Send(r.entry(events.OpGet, "locked"))
+		for range 3 {
+			r.delay()
+			if answersPings {
+				r.messages[len(r.messages)-1].reply()
+			}
+		}
+
+		if r.IsUnresponsive() == answersPings || len(r.results) > 0 {
+			t.Errorf("answers pings: %t; unresponsive: %t, with the results %q", answersPings, r.IsUnresponsive(), r.results)
+		}
+	}
+}
+
 // A full queue refuses a request at once, and takes requests again when it has been sent or has failed over.
 func TestSend_FullQueue(t *testing.T) {
 	value := make([]byte, 1<<20)

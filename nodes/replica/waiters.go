@@ -17,8 +17,8 @@ type Resolver interface {
 	Deadline(r *events.Request, begun time.Time) time.Time
 	// Patience returns how long an intent may block requests before it is resolved.
 	Patience(now time.Time) time.Duration
-	// IsUnresponsive reports whether the named node has stopped answering, although it may not count as down yet.
-	IsUnresponsive(node string) bool
+	// HasAnswered reports whether the named node has answered any request of this one since the given time.
+	HasAnswered(node string, since time.Time) bool
 	// Resolve completes or aborts the transactions that lock keys, in the background.
 	Resolve(keys ...[]byte)
 }
@@ -279,8 +279,7 @@ func (ws *waiters) check(q *waitQueue) {
 	// After an error the key counts as free, so that each request meets that error itself.
 	record, _ := n.Store.Get(q.key)
 	record.Key = q.key
-	isDown := func(name string) bool { return !n.members.Up(name, now) }
-	isStuck := n.missingNode(&record, isDown) != ""
+	missing := n.missingNode(&record, func(name string) bool { return !n.members.Up(name, now) })
 	lockedAt := n.intents.notedAt(q.key, now)
 	patience := resolver.Patience(now)
 
@@ -290,7 +289,7 @@ func (ws *waiters) check(q *waitQueue) {
 	for _, w := range slices.Clone(q.waiting) {
 		switch {
 		case w.resubmitted:
-		case isStuck, !now.Before(w.deadline):
+		case missing != "", !now.Before(w.deadline):
 			ws.remove(w)
 			failed = append(failed, w)
 		case free, w.batch.node.Map != n.Map: // under a superseded map it is refused, and its sender retries
@@ -302,9 +301,15 @@ func (ws *waiters) check(q *waitQueue) {
 	ws.pollOrDrop(q)
 	ws.mu.Unlock()
 
+	// A node that hangs counts as down only after the requests have timed out. But it has not answered the attempt to
+	// resolve the intent.
+	resolvedAt := lockedAt.Add(patience)
+	hangs := func(name string) bool { return now.After(resolvedAt) && !resolver.HasAnswered(name, resolvedAt) }
+	if missing == "" && len(failed) > 0 {
+		missing = n.missingNode(&record, hangs)
+	}
+
 	for _, w := range failed {
-		// A node that hangs counts as down only after the request has timed out.
-		missing := n.missingNode(&record, func(name string) bool { return isDown(name) || resolver.IsUnresponsive(name) })
 		w.finish(w.batch.node.answerBlocked(w.request(), w.owner, &record, missing))
 	}
 	for _, w := range ready {

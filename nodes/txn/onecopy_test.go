@@ -2,6 +2,7 @@ package txn
 
 import (
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -64,6 +65,23 @@ func TestOneCopy_StuckPrimary(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A request that times out names the node that it has waited for, even if that does not count as down yet.
+func TestOneCopy_TimeoutNamesTheNode(t *testing.T) {
+	inCluster(t, "set", 1, func(t *testing.T, f *fixture) {
+		f.RunClock()
+		f.commitWithoutRelease()
+		f.cut("mac")
+
+		op, r := parse("set l1 2")
+		r.Left = 1500
+		answers := make(chan events.Answer, 1)
+		f.node.Do(op, []events.Request{r}, func(a []events.Answer) { answers <- a[0] })
+		if a := <-answers; !replica.IsStuck(a.Err()) || !strings.Contains(a.Error, "mac is unavailable") {
+			t.Errorf("got %v, want an error that names mac", a.Err())
+		}
+	})
 }
 
 // A transaction does not fail for the stuck key of another one in its group.
