@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 
 	"dht/events"
+	"dht/nodes/nodetest"
+	"dht/nodes/placement"
 	"dht/nodes/replica"
 )
 
@@ -130,6 +132,37 @@ func TestOneCopy_StepMeetsLock(t *testing.T) {
 		f.wantResult(s, nil)
 		if got := f.plain("get l1, get l2, get m1"); got != "11 10 1" {
 			t.Errorf("the keys are %q, want %q", got, "11 10 1")
+		}
+	})
+}
+
+// A transaction that was planned for one owner commits all the same if the map changes just before its commit.
+func TestOneCopy_MapChangesBeforeStep(t *testing.T) {
+	inCluster(t, "step", 1, func(t *testing.T, f *fixture) {
+		f.RunClock()
+		three, err := placement.New(nodetest.Three(2, 3))
+		if err != nil {
+			t.Fatal(err)
+		}
+		f.intercept(func(_ string, _ events.Op, r *events.Request) error {
+			if r.Update == events.UpdateStep && f.node.Map() != three {
+				for _, n := range f.Nodes {
+					_ = n.AdoptMap(three, []*placement.Map{f.Map})
+				}
+				for _, from := range f.Nodes {
+					for _, to := range f.Nodes {
+						_ = to.HandlePeerInfo(from.Info(), events.PathNATS)
+					}
+				}
+			}
+			return nil
+		})
+
+		s := f.script("add m1 1, add m2 1")
+		f.run(s)
+		f.wantResult(s, nil)
+		if got := f.plain("get m1, get m2"); got != "1 1" || s.attempts < 2 {
+			t.Errorf("the keys are %q after %d attempts, want %q after a second one", got, s.attempts, "1 1")
 		}
 	})
 }
