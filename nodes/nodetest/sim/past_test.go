@@ -11,6 +11,13 @@ import (
 // TestSimulation_Past checks states that are computed from the nodes' histories.
 func TestSimulation_Past(t *testing.T) { simulatePast(t, sim.RunPast) }
 
+// In this run a key advances to an intent, past a transaction on the keys of its owner alone.
+func TestSimulation_PastHardSeed(t *testing.T) {
+	if fault := faultOf(sim.RunPast(864, nil), nil); fault != "" {
+		t.Error(fault)
+	}
+}
+
 func TestSimulation_PastThinned(t *testing.T) { simulatePast(t, sim.RunPastThinned) }
 
 func TestSimulation_PastClocks(t *testing.T) { simulatePast(t, sim.RunPastClocks) }
