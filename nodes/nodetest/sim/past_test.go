@@ -11,10 +11,13 @@ import (
 // TestSimulation_Past checks states that are computed from the nodes' histories.
 func TestSimulation_Past(t *testing.T) { simulatePast(t, sim.RunPast) }
 
-// In this run a key advances to an intent, past a transaction on the keys of its owner alone.
-func TestSimulation_PastHardSeed(t *testing.T) {
-	if fault := faultOf(sim.RunPast(864, nil), nil); fault != "" {
-		t.Error(fault)
+// In the first run a key advances to an intent, past a transaction on the keys of its owner alone. In the second such
+// an intent is stored again much later.
+func TestSimulation_PastHardSeeds(t *testing.T) {
+	for _, seed := range []uint64{864, 1787} {
+		if fault := faultOf(sim.RunPast(seed, nil), nil); fault != "" {
+			t.Errorf("seed %d: %s", seed, fault)
+		}
 	}
 }
 
