@@ -8,6 +8,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"dht/events"
@@ -300,7 +301,7 @@ func (p *pastState) check(operations []Operation) string {
 	for i := range operations {
 		var has, lacks bool
 		for _, part := range operations[i].Parts {
-			if candidates := sources[part.Key]; part.Written && len(candidates) > 0 {
+			if candidates := sources[part.Key]; part.leavesRecord(&operations[i]) && len(candidates) > 0 {
 				write := effect{&operations[i], part}
 				has = has || write.isOrPrecedesAll(candidates)
 				hasOtherValue := part.After != p.values[part.Key]
@@ -312,6 +313,15 @@ func (p *pastState) check(operations []Operation) string {
 		}
 	}
 	return ""
+}
+
+// leavesRecord reports whether a state can show that transaction o has written the key. In a commit across sole owners,
+// the delete of an absent key is only validated.
+func (part Part) leavesRecord(o *Operation) bool {
+	hasSoleOwner := !strings.Contains(part.Owners, ",")
+	spansOwners := slices.ContainsFunc(o.Parts, func(other Part) bool { return other.Owners != part.Owners })
+	changesNothing := !part.Before.Live && !part.After.Live
+	return part.Written && !(hasSoleOwner && spansOwners && changesNothing)
 }
 
 // sources returns the writes that can explain the key's value in the state. Such a write stored that value, was called
