@@ -39,7 +39,7 @@ var pasts = map[string]past{
 	"drained": {happen: func(m *machine) {
 		other := otherCluster(m.t, "old")
 		other.invite(m)
-		other.dht("drain", m.name, "--copies", "1", "--yes").succeed()
+		other.dht("drain", m.name, "--copies", "1", "--keep-access", "--yes").succeed()
 		m.stopNode(syscall.SIGTERM)
 	}},
 	"the first machine started over": {isOff: true, happen: func(m *machine) {
