@@ -178,7 +178,8 @@ func IsStuck(err error) bool {
 
 // answerBlocked answers a request that stops waiting. record is that of the key that blocks it, and missing is the node
 // for which its intent is stuck, if any.
-func (n *nodeUnderMap) answerBlocked(r *events.Request, owner int, record *events.Record, missing string) events.Answer {
+func (n *nodeUnderMap) answerBlocked(r *events.Request, owner int, record *events.Record,
+	missing string) events.Answer {
 	if missing == "" {
 		return n.refuseAsOwner(owner, errLocked)
 	}

@@ -99,7 +99,7 @@ func (i *inviter) changeCopies(ctx context.Context, m *placement.Map, copies eve
 	return err
 }
 
-// adviseCopies names the command that completes an invitation which has ended with the map m, before the copies have
+// adviseCopies names the command that completes an invitation which stopped at the map m, before the copies have
 // changed. Later invitations would keep the old number.
 func (i *inviter) adviseCopies(m *placement.Map, copies events.Copies) {
 	fmt.Fprintf(i.a.Err, "%s Each key still has %s. To keep %s, run: %s\n", i.a.Err.Warn("Warning:"),
