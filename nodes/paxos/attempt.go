@@ -62,6 +62,10 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 			result.answers[i] = e.node.Refuse(err)
 			continue
 		}
+		if q.yields && !base.IsIntent() {
+			result.answers[i] = events.Answer{Status: events.StatusUnchanged}
+			continue
+		}
 
 		next, a, err := replica.Evaluate(q.op, &q.Request, result.record, b.Earlier(len(requests)-i), e.now)
 		if err != nil {

@@ -11,7 +11,7 @@ import (
 
 // groupCommitter commits the transactions of a pipeline together. A write to a collection, a script and a MULTI block
 // are each a transaction, which must be complete before the next command begins. One at a time, they would limit a
-// connection to a few hundred commands a second.
+// connection to a few hundred commands a second. The same applies to the ordered writes of writeorder.go.
 //
 // From the first such command on, the group committer holds back the commands that have already arrived. It then runs
 // consecutive ones as one transaction where that is cheaper, and passes the others to the ordinary pipeline.
@@ -67,19 +67,27 @@ func (g *groupCommitter) hold(c *call) bool {
 	}
 
 	g.held = append(g.held, h)
-	if len(g.held) == maxHeld {
+	// Once a pipeline proves long, its plain writes have no reason to wait.
+	provesLong := s.plainWrites > maxOrderedWrites && s.isPlainWrite(&g.held[0].call) && !g.holdsTransaction()
+	if len(g.held) == maxHeld || provesLong {
 		g.run()
 	}
 	return true
 }
 
-// mayBeginWith reports whether holding may begin with c. That pays only if c must run alone, as a transaction must, and
+func (g *groupCommitter) holdsTransaction() bool {
+	return slices.ContainsFunc(g.held, func(h heldCall) bool { return h.err == nil && g.session.needsBarrier(h.cmd) })
+}
+
+// mayBeginWith reports whether holding may begin with c. That pays only if later commands may have to wait for c, and
 // more input is already waiting behind it (s.in.Partial). The state of the session must also allow group commit. That
 // state is checked only here, because no held command changes it.
 func (g *groupCommitter) mayBeginWith(c *call) bool {
 	s := g.session
 	switch {
-	case c.err != nil || !s.needsBarrier(c.cmd) || !s.in.Partial():
+	case c.err != nil || !s.in.Partial():
+		return false
+	case !s.needsBarrier(c.cmd) && !s.isOrderedWrite(c):
 		return false
 	case s.subscriber != nil || s.monitor != nil || s.mute != muteNone:
 		// Messages are pushed between the replies to a client that subscribes, tracks keys (both have a subscriber) or

@@ -44,6 +44,7 @@ type handler struct {
 	help string              // argument syntax, a newline, and a description
 
 	counts *counts
+	atomic *handler // see [handler.atomicVariant]; nil for most commands
 
 	write bool // it may change keys, or publish
 	keys  command.KeySpec
@@ -67,6 +68,9 @@ func commands() map[string]*handler {
 				sub.group = group
 				sub.keyspace = keyspace
 				sub.counts = &counts{}
+			}
+			if c.needsTransaction() {
+				c.atomic = c.atomicVariant()
 			}
 			table[c.name] = &c
 		}
@@ -303,7 +307,7 @@ func multiCommands() []handler {
 		{name: "DISCARD", arity: 1, barrier: true, reply: replyDiscard, neverQueued: true, since: "2.0.0",
 			help: "\nDiscard the commands queued since MULTI."},
 		{name: "EXEC", arity: -1, barrier: true, reply: replyExec, neverQueued: true, since: "1.2.0",
-			help: "\nExecute the commands since MULTI; at one copy atomically for each owner."},
+			help: "\nExecute the commands since MULTI as one transaction."},
 		{name: "MULTI", arity: 1, barrier: true, reply: replyMulti, neverQueued: true, since: "1.2.0",
 			help: "\nStart a transaction: queue commands until EXEC."},
 		{name: "UNWATCH", arity: 1, barrier: true, reply: replyUnwatch, queueable: true, since: "2.2.0",

@@ -76,8 +76,11 @@ func TestMonitor_ShowsAsRedis(t *testing.T) {
 		}
 		v.replay("2", script)
 		v.do("ECHO end")
-		for line := ""; line != `"ECHO" "end"`; lines = append(lines, line) {
-			line = watcher.shown()
+		for line := ""; line != `"ECHO" "end"`; {
+			// Another node that executes a transaction sends requests for this node's keys.
+			if line = watcher.shown(); !strings.HasPrefix(line, `"DHT" `) {
+				lines = append(lines, line)
+			}
 		}
 		return lines
 	}
@@ -107,6 +110,7 @@ func TestMonitor_ShowsAsRedis(t *testing.T) {
 func TestMonitor_ShowsForwardedRequests(t *testing.T) {
 	s := cluster(t)
 	entry, owner, v := monitor(t, s.addr("mac")), monitor(t, s.addr("linux")), connect(t, s.addr("mac"))
+	v.want("DHT LEVEL one", "+OK\r\n") // so that MSET is no transaction
 	v.want(`MSET l1 "a\nb" m1 2 l2 3`, "+OK\r\n")
 	entry.wantShown(`"MSET" "l1" "a\nb" "m1" "2" "l2" "3"`)
 	owner.wantShown(`"DHT" "info"`) // the nodes connect

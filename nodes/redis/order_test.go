@@ -29,7 +29,7 @@ func TestOrder_NoCommitInBetween(t *testing.T) {
 		"DEL EXISTS":     {"SET l1 v\r\nDEL l1\r\nEXISTS l1\r\n", 2, []string{"+OK\r\n", ":1\r\n", ":0\r\n"}},
 		"SET TTL":        {"SET l1 v EX 100\r\nTTL l1\r\nTYPE l1\r\n", 1, []string{"+OK\r\n", ":100\r\n", "+string\r\n"}},
 		"SETRANGE":       {"SET l1 abc\r\nGETRANGE l1 1 1\r\nSTRLEN l1\r\n", 1, []string{"+OK\r\n", "$1\r\nb\r\n", ":3\r\n"}},
-		"MSET MGET":      {"MSET l1 %[1]d l2 x\r\nMGET l1 l2\r\n", 2, []string{"+OK\r\n", ""}},
+		"two keys":       {"SET l1 %[1]d\r\nSET l2 x\r\nMGET l1\r\n", 2, []string{"+OK\r\n", "+OK\r\n", ""}},
 		"GET SET":        {"GET n%[1]d\r\nSET ln%[1]d v\r\nGET ln%[1]d\r\n", 1, []string{"$-1\r\n", "+OK\r\n", "$1\r\nv\r\n"}},
 		"reads first":    {"GET l%[1]d\r\nSET l%[1]d v\r\n", 1, []string{"$-1\r\n", "+OK\r\n"}},
 	} {

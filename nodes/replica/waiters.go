@@ -26,12 +26,17 @@ type Resolver interface {
 // SetResolver lets requests wait for intents. Without a resolver they are refused.
 func (n *Node) SetResolver(r Resolver) { n.waiters.resolver.Store(&r) }
 
+// IntentPatience returns how long an intent may block requests before it is resolved. The node must have a resolver.
+func (n *Node) IntentPatience() time.Duration {
+	return (*n.waiters.resolver.Load()).Patience(n.Clock.Now())
+}
+
 // waiters holds the requests that wait for a transaction at one copy. With several copies the key's coordinator does
 // that; see blocker.go in package paxos. It is safe for concurrent use.
 //
-// A request waits while its key holds an intent, while a transaction holds the key (see [events.Request.Reserve]), or
-// while earlier requests for the key wait. It joins and leaves the key's queue only in the Decide function of its
-// change. The store calls those in order, so the requests for a key keep their order:
+// A request waits while its key holds an intent, while a transaction holds the key (see [events.Request.Reserve]) or
+// has pinned it (see [Pins]), or while earlier requests for the key wait. It joins and leaves the key's queue only in
+// the Decide function of its change. The store calls those in order, so the requests for a key keep their order:
 //
 //  1. [writeBatch.takeTurn] finds the key blocked, and queues the request. The reply to its message is delayed.
 //  2. Once the key may be free, [waiters.check] submits the queued requests to the store again.
@@ -65,6 +70,7 @@ type waitQueue struct {
 	waiting []*waiter
 	isHeld  bool
 	holds   int // so far; it tells a timer whether its hold is the current one
+	pins    Pins
 	blocker Blocker
 
 	woken   bool // a call of check is due at once
@@ -129,13 +135,16 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 
 	switch {
 	case r.Raw:
+		if ChangesPins(r) {
+			q = ws.changePins(r)
+		}
 		if q != nil {
 			q.isHeld = false
 			b.freed = append(b.freed, q)
 		}
 		return true
 	case b.reqs[i].Update == events.UpdateStep:
-		return !locked && (q == nil || !q.isHeld)
+		return !locked && (q == nil || !q.isReserved())
 	case locked, q.blocks(b.repeats), ws.queues[string(otherKey(r))].blocks(b.repeats):
 		ws.keep(b, i)
 		return false
@@ -170,6 +179,35 @@ func (ws *waiters) hold(key []byte) {
 	})
 }
 
+// changePins adds or removes a pin, and returns the queue of its key. The caller holds mu.
+func (ws *waiters) changePins(r *events.Request) *waitQueue {
+	q := ws.queueOf(r.Key)
+	if expire := q.pins.Change(r); expire != nil {
+		(*ws.resolver.Load()).Schedule(PinTimeout(ws.node.IntentPatience()), func() {
+			ws.mu.Lock()
+			defer ws.mu.Unlock()
+			expire()
+			ws.wakeLocked(q)
+		})
+	}
+	return q
+}
+
+// mustYield reports whether r is a raw write that fails because its key, which holds no intent, is pinned.
+func (ws *waiters) mustYield(r *events.Request) bool {
+	if !r.Raw || !YieldsToPins(r) || ws.keys.Load() == 0 {
+		return false
+	}
+
+	ws.mu.Lock()
+	defer ws.mu.Unlock()
+	q := ws.queues[string(r.Key)]
+	return q != nil && q.pins.Any()
+}
+
+// isReserved reports whether the key has a hold or a pin.
+func (q *waitQueue) isReserved() bool { return q.isHeld || q.pins.Any() }
+
 // otherKey returns the second key of a rename, and nil for any other request.
 func otherKey(r *events.Request) []byte {
 	if r.Update != events.UpdateRename || string(r.Other) == string(r.Key) {
@@ -180,7 +218,7 @@ func otherKey(r *events.Request) []byte {
 
 // blocks reports whether w, which is nil for a new request, has to wait for a hold or an earlier request. q may be nil.
 func (q *waitQueue) blocks(w *waiter) bool {
-	return q != nil && (q.isHeld || len(q.waiting) > 0 && q.waiting[0] != w)
+	return q != nil && (q.isReserved() || len(q.waiting) > 0 && q.waiting[0] != w)
 }
 
 // keep makes entry i of b wait, unless too many requests do. The caller holds mu.
@@ -284,7 +322,7 @@ func (ws *waiters) check(q *waitQueue) {
 	patience := resolver.Patience(now)
 
 	ws.mu.Lock()
-	free := !record.IsIntent() && !q.isHeld
+	free := !record.IsIntent() && !q.isReserved()
 	var ready, failed []*waiter
 	for _, w := range slices.Clone(q.waiting) {
 		switch {
@@ -323,7 +361,7 @@ func (ws *waiters) check(q *waitQueue) {
 // pollOrDrop schedules the next check of q, or drops q if it has no use any more. The caller holds mu.
 func (ws *waiters) pollOrDrop(q *waitQueue) {
 	switch {
-	case len(q.waiting) > 0 || q.isHeld:
+	case len(q.waiting) > 0 || q.isReserved():
 		ws.checkAfter(PollBlocked, q, &q.polling)
 	case ws.queues[string(q.key)] == q:
 		delete(ws.queues, string(q.key))

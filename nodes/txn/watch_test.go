@@ -205,7 +205,8 @@ func TestHasChanged_AsksTheCoordinator(t *testing.T) {
 			f.watch(s, "a")
 			f.run(f.script("del a, set c 1"))
 			f.Wait()
-			entries, err := readAll(f.batch(), "", keys("a"), &footprint{})
+			a := attempts{batch: f.batch()}
+			entries, err := a.readAll(keys("a"), events.Request{}, &footprint{})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -58,14 +58,15 @@ func Strings() []Command {
 // Generic returns the commands for keys of any type, except listings.
 func Generic() []Command {
 	return []Command{
-		{Name: "COPY", Arity: -3, Barrier: true, Reply: replyCopy, Write: true, Keys: TwoKeys, Since: "6.2.0",
-			Help: "source destination [DB destination-db] [REPLACE]\nCopy a value to another key."},
+		{Name: "COPY", Arity: -3, Barrier: true, Reply: atomicIfPossible(replyCopy), Write: true, Keys: TwoKeys,
+			Since: "6.2.0",
+			Help:  "source destination [DB destination-db] [REPLACE]\nCopy a value to another key."},
 		{Name: "DEL", Arity: -2, Begin: beginDelete, Reply: replyDeleted, Write: true, Keys: AllKeys, Since: "1.0.0",
 			Combine: CombineSum, Help: "key [key ...]\nDelete keys."},
 		{Name: "EXISTS", Arity: -2, Begin: beginHead, Reply: replyExists, Keys: AllKeys, Since: "1.0.0",
 			Combine: CombineSum, Help: "key [key ...]\nCount which of the keys exist."},
 		{Name: "RENAME", Arity: 3, Begin: beginRename, Reply: replyRename, Write: true, Keys: TwoKeys, Since: "1.0.0",
-			Help: "key newkey\nRename a key; at one copy both keys must have the same owner."},
+			Help: "key newkey\nRename a key."},
 		{Name: "RENAMENX", Arity: 3, Barrier: true, Reply: atomicIfPossible(replyRenameNX), Write: true, Keys: TwoKeys,
 			Since: "1.0.0",
 			Help:  "key newkey\nRename a key, unless the new key exists."},
