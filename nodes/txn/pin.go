@@ -30,6 +30,7 @@ func (a *attempts) readPinned(keys [][]byte, memory *footprint) (map[string]*ent
 	const pollInterval = time.Millisecond
 	deadline := a.node.Clock.Now().Add(replica.PinTimeout(a.node.IntentPatience()) / 2) // the rest is for the commit
 
+	a.pinned = keys
 	locked, err := a.findLocked(keys, events.OpUpdate, replica.AddPin(nil))
 	for err == nil && len(locked) > 0 && a.node.Clock.Now().Before(deadline) {
 		a.coordinator.Await(nil, pollInterval)
@@ -67,8 +68,9 @@ func (a *attempts) findLocked(keys [][]byte, op events.Op, r events.Request) (lo
 }
 
 // unpin removes the pins of readPinned. Any that it fails to remove expire.
-func (a *attempts) unpin(keys [][]byte) {
-	_, _ = a.findLocked(keys, events.OpUpdate, replica.RemovePin(nil))
+func (a *attempts) unpin() {
+	_, _ = a.findLocked(a.pinned, events.OpUpdate, replica.RemovePin(nil))
+	a.pinned = nil
 }
 
 // isIntent reports whether a raw read has found an intent.

@@ -1,0 +1,243 @@
+package txn
+
+import (
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/replica"
+)
+
+// disturb makes another client call write between the read and the commit of each attempt of s. The attempt goes on
+// when write has returned or is blocked. The result waits for all those calls.
+func (f *fixture) disturb(s *script, write func()) (wait func()) {
+	var writers sync.WaitGroup
+	s.then = func(*View) error {
+		writers.Go(write)
+		synctest.Wait()
+		return nil
+	}
+	return writers.Wait
+}
+
+// mustDo is like plain, for a goroutine other than the test's. It fails the test if a command fails.
+func (f *fixture) mustDo(list string) {
+	for _, command := range commands(list) {
+		op, r := parse(command)
+		if _, err := do(f.byName["mac"].NewBatch(func() {}, func() {}), "", op, r); err != nil {
+			f.t.Errorf("%s: %v", command, err)
+		}
+	}
+}
+
+// mustCommitOnMac runs a transaction on another node than linux.
+func (f *fixture) mustCommitOnMac(list string) {
+	s := f.script(list)
+	mac := NewManager(f.byName["mac"])
+	if err := mac.Run(mac.coordinator.NewBatch(func() {}, func() {}), "", &s.Txn); err != nil {
+		f.t.Errorf("%s: %v", list, err)
+	}
+	mac.Wait()
+}
+
+// send sends a raw request, and fails the test if that fails.
+func (f *fixture) send(r events.Request) events.Answer {
+	f.t.Helper()
+	a, err := do(f.batch(), "", events.OpUpdate, r)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return a
+}
+
+// A read-only transaction succeeds at its second attempt, whoever writes its keys. The writers succeed too.
+func TestPin_ReadOnly(t *testing.T) {
+	for name, write := range map[string]func(*fixture){
+		"plain writes":            func(f *fixture) { f.mustDo("add l1 1, add l2 1, add m 1") },
+		"transactions at linux":   func(f *fixture) { f.mustCommitOnMac("add l1 1, add l2 1"); f.mustDo("add m 1") },
+		"transactions everywhere": func(f *fixture) { f.mustCommitOnMac("add l1 1, add l2 1, add m 1") },
+	} {
+		atOneAndThreeCopies(t, name, func(t *testing.T, f *fixture) {
+			f.RunClock()
+			f.plain("set l1 0, set l2 0, set m 0")
+			s := f.script("get l1, get l2, get m")
+			s.ReadOnly = true
+			wait := f.disturb(s, func() { write(f) })
+			begun := time.Now()
+			f.run(s)
+			wait()
+
+			f.wantResult(s, nil)
+			f.wantReplies(s, "1 1 1")
+			if got := f.plain("get l1, get l2, get m"); got != "2 2 2" || s.attempts != 2 {
+				t.Errorf("the keys are %q after %d attempts, want %q after 2", got, s.attempts, "2 2 2")
+			}
+			if took := time.Since(begun); took >= replica.PinTimeout(f.node.IntentPatience()) {
+				t.Errorf("the writers have waited %v, until the pins expired", took)
+			}
+		})
+	}
+}
+
+// A transaction writes more busy keys than it can hold.
+func TestPin_ManyBusyKeys(t *testing.T) {
+	for _, owners := range []string{"l", "l m"} {
+		atOneAndThreeCopies(t, owners, func(t *testing.T, f *fixture) {
+			f.RunClock()
+			var busy []string
+			for _, owner := range strings.Fields(owners) {
+				busy = append(busy, strings.Fields(numbered(owner, 3*maxHeld))...)
+			}
+
+			s := f.script("get l-read, del l-absent, add " + strings.Join(busy, " 1000, add ") + " 1000")
+			wait := f.disturb(s, func() {
+				var writers sync.WaitGroup
+				for _, key := range busy {
+					writers.Go(func() { f.mustDo("add " + key + " 1") })
+				}
+				writers.Wait()
+			})
+			f.run(s)
+			wait()
+
+			f.wantResult(s, nil)
+			if s.attempts > 3 {
+				t.Errorf("it took %d attempts, want at most 3", s.attempts)
+			}
+			for _, key := range busy {
+				if got, want := f.plain("get "+key), fmt.Sprint(1000+s.attempts); got != want {
+					t.Errorf("%s is %s, want %s", key, got, want)
+				}
+			}
+		})
+	}
+}
+
+// Holds do not stop the locks of other transactions, but pins do.
+func TestPin_BusyWithTransactions(t *testing.T) {
+	atOneAndThreeCopies(t, "add", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		s := f.script("add l 1000, add m 1000")
+		wait := f.disturb(s, func() { f.mustCommitOnMac("add l 1, add m 1") })
+		f.run(s)
+		wait()
+
+		f.wantResult(s, nil)
+		if got, want := f.plain("get l, get m"), fmt.Sprintf("%d %[1]d", 1000+s.attempts); got != want {
+			t.Errorf("the keys are %q, want %q", got, want)
+		}
+	})
+}
+
+// A write waits until the last pin is removed, or until the first has expired.
+func TestPin_Ends(t *testing.T) {
+	key := []byte("l")
+	for removed, wantExpiry := range map[int]bool{0: true, 1: true, 2: false} {
+		atOneAndThreeCopies(t, fmt.Sprint(removed, " removed"), func(t *testing.T, f *fixture) {
+			f.RunClock()
+			timeout := replica.PinTimeout(f.node.IntentPatience())
+
+			// Neither the timer of an earlier pin nor a surplus removal affects the later pins.
+			f.send(replica.AddPin(key))
+			f.send(replica.RemovePin(key))
+			f.send(replica.RemovePin(key))
+			time.Sleep(timeout / 2)
+
+			begun := time.Now()
+			f.send(replica.AddPin(key))
+			time.Sleep(timeout / 4)
+			f.send(replica.AddPin(key))
+			for range removed {
+				f.send(replica.RemovePin(key))
+			}
+			f.mustDo("set l 1")
+
+			want := timeout / 4
+			if wantExpiry {
+				want = timeout
+			}
+			if took := time.Since(begun); took != want {
+				t.Errorf("the write has ended after %v, want %v", took, want)
+			}
+		})
+	}
+}
+
+// A pin does not keep a transaction from releasing the keys that it has locked before.
+func TestPin_LetsLocksBeReleased(t *testing.T) {
+	atOneAndThreeCopies(t, "release", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		f.delay.Store(int64(time.Millisecond))
+		done := make(chan struct{})
+		go func() {
+			f.mustCommitOnMac("set l 1, set a 1")
+			close(done)
+		}()
+
+		for !f.node.HoldsIntent([]byte("l")) {
+			time.Sleep(time.Millisecond / 4)
+		}
+		f.send(replica.AddPin([]byte("l")))
+		<-done
+		time.Sleep(10 * time.Millisecond)
+
+		if r, err := f.node.Store.Get([]byte("l")); err != nil || string(r.Value) != "1" {
+			t.Errorf("l is %q, %v; want 1", r.Value, err)
+		}
+	})
+}
+
+// An attempt with pins neither returns an intent as a value, nor keeps an abandoned one from being resolved.
+func TestPin_AbandonedIntent(t *testing.T) {
+	inCluster(t, "read", 1, func(t *testing.T, f *fixture) {
+		f.RunClock()
+		s := f.script("get l1, get m1, get a")
+		s.ReadOnly = true
+		f.commitWithoutRelease()
+
+		a := attempts{Manager: f.Manager, batch: s.batch, readOnly: true, conflicts: 1}
+		s.Txn.batch = s.batch
+		if err := a.next([]*Txn{&s.Txn}); err != coordinator.ErrConflict || s.attempts != 0 {
+			t.Fatalf("with pins: got %v after %d calls of the body, want a conflict and none", err, s.attempts)
+		}
+		if err := a.next([]*Txn{&s.Txn}); err != nil {
+			t.Fatal(err)
+		}
+		f.wantReplies(s, "1 1 -")
+	})
+}
+
+// A read-only transaction can read a committed primary that waits for a node, together with other keys.
+func TestReadOnly_StuckPrimary(t *testing.T) {
+	inCluster(t, "read", 1, func(t *testing.T, f *fixture) {
+		f.loseMacAfterCommit()
+		s := f.script("get l1, get a")
+		s.ReadOnly = true
+		f.run(s)
+
+		f.wantResult(s, nil)
+		f.wantReplies(s, "1 -")
+	})
+}
+
+func TestRun_AwaitRelease(t *testing.T) {
+	for _, await := range []bool{false, true} {
+		inCluster(t, fmt.Sprint(await), 1, func(t *testing.T, f *fixture) {
+			f.RunClock()
+			f.delay.Store(int64(time.Millisecond))
+			s := f.script("set l 1, set m 1")
+			s.AwaitRelease = await
+			f.run(s)
+
+			f.wantResult(s, nil)
+			if locked := f.node.HoldsIntent([]byte("l")); locked == await {
+				t.Errorf("l is locked after the reply: %v", locked)
+			}
+		})
+	}
+}
