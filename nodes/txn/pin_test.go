@@ -134,6 +134,24 @@ func TestPin_BusyWithTransactions(t *testing.T) {
 	})
 }
 
+// A tentative transaction leaves its group at the first conflict. Its keys may be among those that are to be held.
+func TestPin_MemberHasLeft(t *testing.T) {
+	atOneAndThreeCopies(t, "set", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		s := f.script("set l1 1, set l2 1")
+		s.Txn.batch = s.batch
+		a := attempts{Manager: f.Manager, batch: s.batch, turn: &turn{end: func() {}}, conflicts: pinAfter}
+		a.addHold([]byte("l-left"))
+
+		if err := a.next([]*Txn{&s.Txn}); err != nil {
+			t.Fatal(err)
+		}
+		if got := f.plain("get l1, get l2"); got != "1 1" {
+			t.Errorf("the keys are %q, want %q", got, "1 1")
+		}
+	})
+}
+
 // A write waits until the last pin is removed, or until the first has expired.
 func TestPin_Ends(t *testing.T) {
 	key := []byte("l")
