@@ -271,9 +271,10 @@ func TestGroupCommit_KeepsMessagesAndNotifications(t *testing.T) {
 	connect(t, s.addr("mac")).wantPipeline(amongHashWrites("PUBLISH news first => :1",
 		`EVAL "return redis.call('publish', 'news', 'second')" 0 => :1`,
 		"HSET l f 1 => :1", "DEL l => :1", "HSET l f 2 => :1")...)
+	connect(t, s.addr("mac")).wantPipeline("DEL l m => :1", "MSET l 1 m 1 => +OK", "DEL l m => :2", "MSET l 1 m 1 => +OK")
 	connect(t, s.addr("mac")).wantPipeline("DEL l => :1", "PUBLISH news last => :1")
 
-	for v, messages := range map[*rawClient]string{listener: "set del set del", subscriber: "first second last"} {
+	for v, messages := range map[*rawClient]string{listener: "set del set del set del set del", subscriber: "first second last"} {
 		for _, want := range strings.Fields(messages) {
 			if got := bulks(v.reply())[2]; got != want {
 				t.Fatalf("got the message %q, want %q", got, want)

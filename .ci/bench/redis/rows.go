@@ -143,6 +143,10 @@ var rows = []row{
 		commands: repeat(20, "GET string:#", "SET a:# VALUE", "GET absent:#", "INCR b:#", "HSET c:# field VALUE"),
 	},
 	{name: "pipeline of 50 × (GET k, EXPIRE k)", commands: repeat(50, "GET string:#", "EXPIRE string:# 86400")},
+	{name: "pipeline of 8 SETs", commands: repeat(8, "SET short:ROUND:# VALUE")},
+	{name: "pipeline of 1,000 SETs", commands: repeat(1000, "SET long:FEW:# VALUE")},
+	{name: "MSET of 10 keys", commands: withKeys("MSET", 10, "several:ROUND:# VALUE")},
+	{name: "MGET of 10 keys", commands: withKeys("MGET", 10, "string:#")},
 	{name: "WATCH of 15 keys", commands: withKeys("WATCH", 15, "string:#"), after: once("UNWATCH")},
 	{
 		name:     "MGET of 1,000 expired keys",
