@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -263,5 +264,109 @@ func TestOneCopy_PutHidesMovingPrimary(t *testing.T) {
 			t.Fatal(err)
 		}
 		l.want("put new")
+	})
+}
+
+// A write that has waited is executed once, however often its queue is checked while the disk is busy.
+func TestOneCopy_WaitingWriteRunsOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		l.ask("mac", events.OpUpdate, paxos.HoldKey([]byte("m1")))()
+		delayed := l.ask("mac", events.OpUpdate, appendTo("m1", "+"))
+		synctest.Wait()
+
+		stall := events.Change{Key: []byte("m2"), Decide: func(events.Record) (events.Record, bool) {
+			time.Sleep(time.Second) // in virtual time; the hold expires meanwhile
+			return events.Record{}, false
+		}}
+		l.Nodes["mac"].Store.Apply([]events.Change{stall}, func(error) {})
+		delayed()
+		synctest.Wait()
+		l.want("old old+")
+	})
+}
+
+// The waiting requests have a limit in number and in bytes. Those that have been answered do not count.
+func TestOneCopy_WaitersAreLimited(t *testing.T) {
+	for size, limit := range map[int]int{1: 16_384, 512 << 10: 128} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newSoleLedger(t)
+			r := put("m1", strings.Repeat("x", size))
+			for range 2 {
+				l.ask("mac", events.OpUpdate, replica.AddPin(r.Key))()
+				var waiting []func() []events.Answer
+				for range limit / 64 {
+					waiting = append(waiting, l.ask("mac", events.OpPut, slices.Repeat([]events.Request{r}, 64)...))
+					synctest.Wait()
+				}
+				if a := l.ask("mac", events.OpPut, r)()[0]; !replica.IsLocked(a.Err()) {
+					t.Errorf("a put of %d bytes beyond the limit is %s, want it refused", size, a.Status)
+				}
+
+				l.ask("mac", events.OpUpdate, replica.RemovePin(r.Key))()
+				for _, await := range waiting {
+					if a := await()[63]; a.Status != events.StatusStored {
+						t.Fatalf("a put of %d bytes within the limit: %v", size, a.Err())
+					}
+				}
+			}
+		})
+	}
+}
+
+// A stuck transaction hides no key that existed before it from a listing.
+func TestOneCopy_ListingOfLockedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		changes := l.changes()
+		changes[0].Write.Update, changes[0].Write.Value = events.UpdateDelete, nil
+		_ = l.commit(changes, decidedAfter-1)
+		l.Lose("linux")
+
+		if got := l.list("mac", 0); got != "m1" {
+			t.Errorf("mac lists %q, want m1", got)
+		}
+	})
+}
+
+// A stuck primary that a transaction has created is listed, and can be read until it expires.
+func TestOneCopy_CreatedPrimaryIsStuck(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		changes := l.creations()
+		changes[0].Write.Expires = l.Now().Add(30 * time.Second).UnixMilli()
+		_ = l.commit(changes, decidedAfter)
+		l.Lose("mac")
+
+		if got := l.list("linux", 0); got != "l0 l1" {
+			t.Errorf("linux lists %q, want %q", got, "l0 l1")
+		}
+		head := l.ask("linux", events.OpGet, events.Request{Key: []byte("l0"), Head: true})()[0]
+		if head.Status != events.StatusFound || head.Bytes != int64(len("new")) || head.Value != nil {
+			t.Errorf("the head is %+v, want the size of the value", head)
+		}
+
+		l.Lose("mac") // which lets more time pass
+		if a := l.ask("linux", events.OpGet, put("l0", ""))()[0]; !replica.IsStuck(a.Err()) {
+			t.Errorf("after its expiry, the key is %s, want it stuck", a.Status)
+		}
+	})
+}
+
+// A node that is stopping still takes plain updates, and records the commit of a key that it has locked.
+func TestOneCopy_StopLockingRecordsCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter-1)
+		primary, _ := l.Nodes["linux"].Store.Get([]byte("l1"))
+		l.Nodes["linux"].StopLocking()
+
+		again := events.Request{Key: []byte("l1"), Update: events.UpdateSet, Value: primary.Value,
+			Expires: events.IntentExpires, If: events.IfVersion, Before: primary.Version, Raw: true}
+		for _, a := range l.ask("linux", events.OpUpdate, again, appendTo("l2", "+"))() {
+			if a.Status != events.StatusStored {
+				t.Errorf("got %s and %v, want it stored", a.Status, a.Err())
+			}
+		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"dht/nodes/redis/redistest"
 	"dht/nodes/replica"
 	"dht/nodes/store/storetest"
+	"dht/nodes/txn"
 )
 
 // atOneAndThreeCopies runs test on a cluster whose clock runs.
@@ -130,6 +131,37 @@ func TestSeveralKeys_LargeValues(t *testing.T) {
 		v.want("EXISTS a m l", ":2\r\n")
 		v.want("DEL a m l", ":2\r\n")
 	})
+}
+
+// Keys that no transaction covers are written separately. A read still covers them.
+func TestSeveralKeys_TooManyForATransaction(t *testing.T) {
+	t.Parallel()
+	var keys []string
+	for i := range txn.MaxAcrossOwners {
+		keys = append(keys, fmt.Sprint("l", i), fmt.Sprint("m", i))
+	}
+	keys = keys[:txn.MaxAcrossOwners+1]
+
+	s := cluster(t)
+	v := connect(t, s.addr("mac"))
+	v.want("MSET "+strings.Join(keys, " v ")+" v", "+OK\r\n")
+	v.want("EXISTS "+strings.Join(keys, " "), fmt.Sprintf(":%d\r\n", len(keys)))
+
+	s.Stop("linux")
+	v.wantPipeline("DEL " + strings.Join(keys, " ") + " => -OWNEROFFLINE")
+	v.want("EXISTS m0 m1", ":0\r\n")
+}
+
+// At level one, the commands need no quorum.
+func TestSeveralKeys_LevelOne(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	v := connect(t, s.addr("linux"))
+	v.want("DHT LEVEL one", "+OK\r\n")
+	s.Stop("mac")
+	s.Stop("android")
+
+	v.wantPipeline("MSET l1 1 l2 2 => +OK", "MGET l1 l2 => *2 $1 1 $1 2 ", "DEL l1 l2 => :2")
 }
 
 // faultyStore has a damaged value under the key l-damaged until that is written. If it is full, it stores no values.

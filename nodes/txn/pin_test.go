@@ -259,3 +259,33 @@ func TestRun_AwaitRelease(t *testing.T) {
 		})
 	}
 }
+
+// A value that expires between the two reads keeps its version, but is a change all the same.
+func TestReadOnly_ValueExpires(t *testing.T) {
+	inCluster(t, "read", 1, func(t *testing.T, f *fixture) {
+		f.plain("setex l 1, set m 1")
+		s := f.script("get l, get m")
+		s.ReadOnly = true
+		s.then = func(*View) error {
+			f.Advance(2 * time.Second)
+			return nil
+		}
+		f.run(s)
+
+		f.wantResult(s, nil)
+		f.wantReplies(s, "- 1")
+	})
+}
+
+// At level all, a read-only transaction needs every owner.
+func TestReadOnly_LevelAll(t *testing.T) {
+	inCluster(t, "read", 3, func(t *testing.T, f *fixture) {
+		f.level = events.LevelAll
+		f.cut("android")
+		s := f.script("get l, get m")
+		s.ReadOnly = true
+		f.run(s)
+
+		f.wantResult(s, events.ErrOwnerOffline)
+	})
+}
