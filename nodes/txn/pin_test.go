@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"bytes"
 	"fmt"
 	"strings"
 	"sync"
@@ -10,6 +11,7 @@ import (
 
 	"dht/events"
 	"dht/nodes/coordinator"
+	"dht/nodes/paxos"
 	"dht/nodes/replica"
 )
 
@@ -132,6 +134,54 @@ func TestPin_BusyWithTransactions(t *testing.T) {
 			t.Errorf("the keys are %q, want %q", got, want)
 		}
 	})
+}
+
+// A read succeeds although the coordinator of a key answers no pin.
+func TestPin_CoordinatorHangs(t *testing.T) {
+	inCluster(t, "read", 3, func(t *testing.T, f *fixture) {
+		f.intercept(func(_ string, _ events.Op, r *events.Request) error {
+			if r.Pin {
+				return errReplyLost
+			}
+			return nil
+		})
+		s := f.script("get l, get m, get a")
+		s.ReadOnly = true
+		f.during(s, "set m 1")
+		f.run(s)
+
+		f.wantResult(s, nil)
+		f.wantReplies(s, "- 1 -")
+	})
+}
+
+// An owner refuses a read of a locked key if it cannot let it wait. The transaction then tries again.
+func TestReadOnly_RetriesALockedKey(t *testing.T) {
+	inCluster(t, "read", 1, func(t *testing.T, f *fixture) {
+		f.RunClock()
+		f.commitWithoutRelease()
+		mac := f.Nodes["mac"]
+		mac.SetResolver(impatient{f.byName["mac"].Proposer})
+
+		s := f.script("get m1, get a")
+		s.ReadOnly = true
+		f.run(s)
+		f.wantResult(s, nil)
+		f.wantReplies(s, "1 -")
+	})
+}
+
+// impatient lets no request wait for an intent, and has each resolved at once.
+type impatient struct{ *paxos.Proposer }
+
+func (r impatient) Schedule(d time.Duration, f func()) { r.After(d, f) }
+func (impatient) Patience(time.Time) time.Duration     { return 0 }
+func (impatient) HasAnswered(string, time.Time) bool   { return true }
+
+func (r impatient) Deadline(request *events.Request, begun time.Time) time.Time {
+	key := bytes.Clone(request.Key)
+	r.After(time.Millisecond, func() { r.Resolve(key) })
+	return begun
 }
 
 // A tentative transaction leaves its group at the first conflict. Its keys may be among those that are to be held.
