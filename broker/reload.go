@@ -2,7 +2,9 @@ package broker
 
 import (
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/nats-io/nats-server/v2/server"
@@ -11,8 +13,9 @@ import (
 
 // settings holds the server's current options, for reloads.
 type settings struct {
-	mu   sync.Mutex // guards what follows
-	opts *server.Options
+	mu       sync.Mutex // guards what follows
+	opts     *server.Options
+	diverted map[string]string // see [Broker.Divert]
 }
 
 // cloneHubs copies the options of each hub. A hub is a NATS server that this server dials as a leaf node.
@@ -42,6 +45,29 @@ func (b *Broker) change(set func(*server.Options)) error {
 		return fmt.Errorf("change the options of nats server %s: %w", opts.ServerName, err)
 	}
 	s.opts = opts
+	return b.addMappings(s.diverted) // a reload removes them
+}
+
+// Divert delivers the messages that this server's clients and leaves publish on each key of subjects to the
+// subscribers of its value instead. Both may have one wildcard "*". Each call replaces the last.
+func (b *Broker) Divert(subjects map[string]string) error {
+	s := b.settings
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	for from := range s.diverted {
+		b.server.GlobalAccount().RemoveMapping(from)
+	}
+	s.diverted = maps.Clone(subjects)
+	return b.addMappings(subjects)
+}
+
+func (b *Broker) addMappings(subjects map[string]string) error {
+	for from, to := range subjects {
+		if err := b.server.GlobalAccount().AddMapping(from, strings.Replace(to, "*", "{{wildcard(1)}}", 1)); err != nil {
+			return fmt.Errorf("divert %s: %w", from, err)
+		}
+	}
 	return nil
 }
 

@@ -24,6 +24,8 @@ const (
 	// UpdateRead is a get that is ordered after the preceding writes, and answered when they are durable. It is also
 	// allowed in a put or delete message. Head and Limit apply per entry.
 	UpdateRead Update = "read"
+	// UpdateCheck only tests its condition. It is valid only in an [OpCommit].
+	UpdateCheck Update = "check"
 	// UpdateInstall stores exactly this record, including its Version, unless a newer one exists. An expired record
 	// acts as a tombstone.
 	UpdateInstall Update = "adopt"

@@ -15,6 +15,7 @@ import (
 	"dht/nodes/coordinator"
 	"dht/nodes/redis"
 	"dht/nodes/redis/local"
+	"dht/nodes/txn"
 )
 
 // checkRedis validates [Options.Redis] and [Options.RedisInsecure].
@@ -83,12 +84,13 @@ func listenerPart(name string, listener net.Listener) part {
 }
 
 // openRedis creates the Redis server, which is also the node's TCP server.
-func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator) error {
+func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, transactions *txn.Manager) error {
 	open := func(o redis.Options) {
 		n.redis = redis.New(listener, n.pool, c, o)
 		n.parts = append(n.parts, part{"tcp", n.redis.Close})
 	}
 	o := n.redisOptions()
+	o.Transactions = transactions
 	if n.peers == nil {
 		open(o)
 		return nil
