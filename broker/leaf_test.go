@@ -284,3 +284,31 @@ func TestBroker_SetHubs(t *testing.T) {
 	}
 	awaitJoined(t, leaf)
 }
+
+// A diversion outlasts a reload of the server, and ends when it is replaced.
+func TestBroker_Divert(t *testing.T) {
+	t.Parallel()
+	leaf := open(t, broker.Options{Name: "leaf", Hubs: []string{needs.Addr(t)}, Nodes: certificates(t).Nodes()})
+	conn := connect(t, leaf, leaf.InProcess())
+	sub, err := conn.SubscribeSync(">")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, step := range []struct {
+		do   func() error
+		want string
+	}{
+		{func() error { return leaf.Divert(map[string]string{"a.*.put": "a.*.put.here"}) }, "a.bob.put.here"},
+		{func() error { return leaf.Dial(false) }, "a.bob.put.here"},
+		{func() error { return leaf.Divert(nil) }, "a.bob.put"},
+		{func() error { return leaf.Dial(true) }, "a.bob.put"},
+	} {
+		if err := errors.Join(step.do(), conn.Publish("a.bob.put", nil)); err != nil {
+			t.Fatal(err)
+		}
+		if m, err := sub.NextMsg(needs.Patience); err != nil || m.Subject != step.want {
+			t.Fatalf("got %v, %v; want a message on %s", m, err, step.want)
+		}
+	}
+}

@@ -111,6 +111,10 @@ func TestUser_Subjects(t *testing.T) {
 		{s.Of("alice").Broadcast(events.OpPut), []*access.User{alice}, nil},
 		{s.Channels(), []*access.User{writer}, []*access.User{reader, writer}},
 		{s.Events(), nil, []*access.User{reader, writer, monitor}},
+		{s.Any(events.OpCommit), []*access.User{writer}, nil},
+		{s.AnyAt("*", events.OpCommit), []*access.User{writer}, nil},
+		{s.AnyAt("*", events.OpGet), []*access.User{reader, writer}, nil},
+		{s.Of("alice").AnyAt("*", events.OpPut), []*access.User{alice}, nil},
 		{">", nil, nil},
 	} {
 		for _, user := range []*access.User{reader, writer, monitor, alice} {
@@ -121,6 +125,31 @@ func TestUser_Subjects(t *testing.T) {
 			if got := slices.Contains(subscribe, tt.subject); got != slices.Contains(tt.subscribe, user) {
 				t.Errorf("%+v may subscribe to %s: %t", user, tt.subject, got)
 			}
+		}
+	}
+}
+
+func TestUser_OwnSubjects(t *testing.T) {
+	for _, tt := range []struct {
+		user access.User
+		owns bool
+	}{
+		{access.User{Name: "shop", Role: access.Writer}, true},
+		{access.User{Name: "shop", Role: access.Writer, Keys: []string{"shop/"}}, true},
+		{access.User{Name: "shop", Role: access.Admin}, true},
+		{access.User{Name: "shop", Role: access.Reader}, false},
+		{access.User{Name: "shop", Role: access.Monitor}, false},
+		{access.User{Name: "home", Role: access.Admin}, false}, // the cluster's prefix
+	} {
+		publish, subscribe := tt.user.Subjects(events.NewSubjects("home"))
+		own := tt.user.Name + ".>"
+		rights := []bool{
+			slices.Contains(publish, own),
+			slices.Contains(subscribe, own),
+			slices.Contains(publish, access.Inbox(tt.user.Name)+".>"),
+		}
+		if slices.Contains(rights, !tt.owns) {
+			t.Errorf("%+v may publish, subscribe and reply: %v, want %v", tt.user, rights, tt.owns)
 		}
 	}
 }

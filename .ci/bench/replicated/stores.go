@@ -21,12 +21,13 @@ import (
 
 const timeout = 10 * time.Second
 
-// labels name each store in the chart, and say what it runs with. Only dht-init has TLS and users.
+// labels name each store in the chart, and say what it runs with. Only dht-init and dht-any have TLS and users.
 var labels = map[string]string{
 	"dht-init":       "dht: TLS, users, history",
 	"dht":            "dht: none of those",
 	"dht-redis":      "dht: Redis protocol",
 	"dht-broadcast":  "dht: broadcast by a plain NATS client",
+	"dht-any":        "dht: dht.any by a plain NATS client, with TLS and users",
 	"jetstream-sync": "JetStream KV, syncing",
 	"jetstream":      "JetStream KV, default",
 	"etcd":           "etcd",
@@ -58,8 +59,8 @@ func (s *store) caveat(op bench.Op) string {
 	return ""
 }
 
-// open connects to the store that an argument of the form NAME/COPIES=ADDRESS names. For dht-init, ADDRESS is the path
-// of a cluster file. A suffix of NAME, after a colon, tells builds apart. The connection lasts until the program exits.
+// open connects to the store that an argument of the form NAME/COPIES=ADDRESS names. For dht-init and dht-any, ADDRESS is
+// the path of a cluster file. A suffix of NAME, after a colon, tells builds apart. The connection lasts until the program exits.
 func open(ctx context.Context, arg string) (s *store, err error) {
 	what, addr, _ := strings.Cut(arg, "=")
 	name, copies, _ := strings.Cut(what, "/")
@@ -77,6 +78,11 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 		var c bench.Cluster
 		c.Client, err = connectSecured(addr)
 		s.Store = c
+	case "dht-any":
+		var r requester
+		r, err = newRequester(addr)
+		s.Store = r
+		s.commit = r.commit
 	case "dht-redis":
 		err = s.openRedis(ctx, strings.Split(addr, ","))
 	case "dht-broadcast":
@@ -91,34 +97,41 @@ func open(ctx context.Context, arg string) (s *store, err error) {
 	case "valkey":
 		s.Store, err = bench.NewRedis(ctx, addr, timeout)
 	default:
-		err = errors.New("unknown store: use dht, dht-init, dht-redis, dht-broadcast, " +
+		err = errors.New("unknown store: use dht, dht-init, dht-any, dht-redis, dht-broadcast, " +
 			"jetstream, jetstream-sync, etcd or valkey")
 	}
 
 	if err == nil && *txn && s.commit == nil {
-		err = errors.New("with -txn, use dht-redis or etcd")
+		err = errors.New("with -txn, use dht-any, dht-redis or etcd")
 	}
 	return s, err
 }
 
-// connectSecured connects to the cluster in a file of dht init, with the admin's login.
+// connectSecured connects to the cluster in a file of dht init.
 func connectSecured(file string) (*client.Client, error) {
-	c, err := configs.Load(file)
-	if err != nil {
-		return nil, err
-	}
-	ca, err := os.ReadFile(filepath.Join(c.TLSFolder(), "ca.pem"))
-	if err != nil {
-		return nil, err
-	}
-	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(ca)
-	o := client.Options{Servers: []string{"nats://" + c.Nodes[0].Bus}, TLS: &tls.Config{RootCAs: roots}}
-	o.User, o.Password, err = configs.LoadLogin(c.LoginFile())
+	o, err := securedOptions(file)
 	if err != nil {
 		return nil, err
 	}
 	return client.Connect(o)
+}
+
+// securedOptions returns the first node's address, the CA and the admin's login of the cluster in a file of dht init.
+func securedOptions(file string) (o client.Options, err error) {
+	c, err := configs.Load(file)
+	if err != nil {
+		return o, err
+	}
+	ca, err := os.ReadFile(filepath.Join(c.TLSFolder(), "ca.pem"))
+	if err != nil {
+		return o, err
+	}
+
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	o = client.Options{Servers: []string{"nats://" + c.Nodes[0].Bus}, TLS: &tls.Config{RootCAs: roots}}
+	o.User, o.Password, err = configs.LoadLogin(c.LoginFile())
+	return o, err
 }
 
 func openBucket(ctx context.Context, addr string, replicas int) (bench.Store, error) {

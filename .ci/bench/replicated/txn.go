@@ -14,7 +14,7 @@ import (
 )
 
 // This file has the workload of the flag -txn, in which each request is a transaction that writes five new keys. etcd
-// gets a Txn, and a store with the Redis protocol gets MULTI and EXEC.
+// gets a Txn, a store with the Redis protocol gets MULTI and EXEC, and dht-any a commit.
 
 const opCommit bench.Op = "commit"
 

@@ -27,6 +27,29 @@ func TestEvents_PrefixWithoutValues(t *testing.T) {
 	}
 }
 
+// A watch gets every change, although its reader pauses for more than its queue and its socket hold. It gets no lines.
+func TestEvents_PrefixDropsNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	p := newCluster(t).page()
+	s := p.openStream("?prefix=lamp&values=20000", "")
+	const keys = 600
+	for i := range keys {
+		p.request("PUT", fmt.Sprint("/v1/keys/lamp", i), []byte(strings.Repeat("x", 20_000)))
+	}
+
+	for changes := 0; changes < keys; {
+		switch event, data, ok := s.next(); {
+		case !ok, event == "lost", event == "line":
+			t.Fatalf("after %d changes: got %q with %.200s", changes, event, data)
+		case event == "change":
+			changes++
+		}
+	}
+}
+
 // TestEvents_Current sends more to a reader that is not reading than its queue and its socket hold.
 func TestEvents_Current(t *testing.T) {
 	if testing.Short() {
