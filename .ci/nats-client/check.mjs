@@ -7,19 +7,11 @@ import net from 'node:net'
 import { createInterface } from 'node:readline'
 import { isDeepStrictEqual } from 'node:util'
 import { delay, headers, ServiceError } from 'nats'
+import { freeAddresses } from './addresses.mjs'
 
 const dir = process.argv[2]
 const rules = { linux: 'otherwise', mac: 'otherwise', android: 'prefix "phone/"' }
 const nodes = {}
-
-// freeAddresses holds all ports until it has found them all, so that they differ.
-async function freeAddresses(n) {
-  const servers = Array.from({ length: n }, () => net.createServer().listen(0, '127.0.0.1'))
-  await Promise.all(servers.map(server => once(server, 'listening')))
-  const addresses = servers.map(server => `127.0.0.1:${server.address().port}`)
-  await Promise.all(servers.map(server => once(server.close(), 'close')))
-  return addresses
-}
 
 function startNode(name) {
   nodes[name] = spawn(`${dir}/dht`, ['-c', `${dir}/three.toml`, 'node', name], { stdio: ['ignore', 'ignore', 'pipe'] })
