@@ -57,10 +57,21 @@ func TestCommit(t *testing.T) {
 			t.Errorf("the hold is %+v, %v, and the stock %s", held, err, c.get(cl, string(stock)))
 		}
 
-		err = cl.Commit(t.Context(), client.CheckEntry(order, client.IfPresent()),
+		before, _ := cl.Get(t.Context(), stock)
+		err = cl.Commit(t.Context(), client.CheckEntry(stock, client.IfPresent()),
 			client.DeleteEntry(hold, client.IfVersion(held.Version)))
 		if _, gone := cl.Get(t.Context(), hold); err != nil || !errors.Is(gone, events.ErrNotFound) {
 			t.Errorf("got %v, and then %v; want the hold deleted", err, gone)
+		}
+		if after, _ := cl.Get(t.Context(), stock); after.Version != before.Version {
+			t.Errorf("a check has changed the stock to %q", after.Value)
+		}
+
+		// The version of a delete is not that of a value.
+		deleted, _ := cl.Delete(t.Context(), order)
+		err = cl.Commit(t.Context(), client.PutEntry(order, nil, client.IfVersion(deleted.Version)))
+		if !errors.Is(err, events.ErrConditionFailed) {
+			t.Errorf("with the version of a tombstone: got %v, want a failed condition", err)
 		}
 	}
 }

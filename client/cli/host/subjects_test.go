@@ -1,11 +1,18 @@
 package host_test
 
 import (
+	"context"
+	"errors"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/nats-io/nats.go"
 
+	"dht/client"
+	"dht/client/monitor"
+	"dht/events"
 	"dht/nodes/access"
 	"dht/nodes/nodetest/needs"
 )
@@ -38,6 +45,13 @@ func TestAccess_OwnSubjects(t *testing.T) {
 		_, err := reader.Request("dht.any.get", []byte(`{"key":"k"}`), needs.Patience)
 		return err == nil
 	})
+
+	writer := l.logInToNATS(t, "writer")
+	check := []byte(`{"key":"k","update":"check","if":"absent"}`)
+	_ = writer.PublishRequest("dht.any.commit", "alice.forged", []byte(`not a commit`))
+	if _, err := writer.Request("dht.any.commit", check, needs.Patience); err != nil {
+		t.Fatal(err)
+	}
 
 	replies, _ := alice.SubscribeSync(access.Inbox("alice") + ".reply")
 	_ = alice.PublishRequest("alice.price", replies.Subject, nil)
@@ -75,4 +89,48 @@ func TestAccess_Commit(t *testing.T) {
 	if got := commit(create); !strings.Contains(got, `"stored"`) {
 		t.Errorf("got %s, want it stored", got)
 	}
+}
+
+// The monitor shows a commit with its outcome, and history its author.
+func TestAccess_CommitIsRecorded(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	admin, err := client.Connect(l.optionsOf("admin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close()
+	conn, err := client.Dial(l.optionsOf("monitor"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	ctx, stop := context.WithTimeout(client.WithOperation(t.Context(), "shop"), needs.Patience)
+	var writing sync.WaitGroup
+	writing.Go(func() {
+		// Nodes start publishing after a moment.
+		for again := time.NewTicker(20 * time.Millisecond); ctx.Err() == nil; <-again.C {
+			_ = admin.Commit(ctx, client.AddEntry([]byte("a"), 1), client.AddEntry([]byte("b"), 1))
+		}
+	})
+
+	seen := errors.New("seen")
+	filter, _ := monitor.NewFilter(events.NewSubjects(""), "dht.any.commit")
+	err = monitor.Watch(ctx, conn, filter, 0, func(line monitor.Line) error {
+		if string(line.Key) == "b" && len(line.Answers) == 1 && line.Answers[0].Status == events.StatusStored {
+			return seen
+		}
+		return nil
+	})
+	stop()
+	writing.Wait()
+	if !errors.Is(err, seen) {
+		t.Fatalf("the monitor showed no commit: %v", err)
+	}
+
+	needs.Until(t, "history has the commit's author", func() bool {
+		h, err := admin.History(t.Context(), []byte("b"), 1)
+		return err == nil && len(h.Revisions) > 0 && h.Revisions[0].Author.Command() == "shop"
+	})
 }
