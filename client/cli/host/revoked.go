@@ -2,8 +2,10 @@ package host
 
 import (
 	"context"
+	"fmt"
 
 	"dht/configs/certs/renewal"
+	"dht/events"
 )
 
 // checkRevoked returns an error if the node's key was revoked, and otherwise arranges for the node to fail when that
@@ -21,6 +23,14 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 		}
 		return n.node.Members().Up(peer, n.node.Clock.Now())
 	}
+
+	n.verbs.handle(renewal.VerbRetire, func([]byte) ([]byte, error) {
+		if n.node.Map().Index(n.self.Name) >= 0 || !n.node.HasHandedOver() {
+			return nil, fmt.Errorf("%w: %s has not left the cluster", events.ErrRefused, n.self.Name)
+		}
+		n.fail(standing.Revoke())
+		return nil, nil
+	})
 
 	n.background = append(n.background, func(ctx context.Context) {
 		if err := standing.Watch(ctx, inContact, n.node.UntilHeartbeat); err != nil {

@@ -12,6 +12,8 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/internal/app"
 	"dht/configs/certs"
+	"dht/configs/certs/renewal"
+	"dht/events"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/settings"
 )
@@ -48,6 +50,24 @@ func TestRevoke_StopsTheNode(t *testing.T) {
 	leaf.Node, err = host.Open(t.Context(), o)
 	if !errors.Is(err, certs.ErrRevoked) {
 		t.Errorf("opening a revoked leaf again: %v, want ErrRevoked", err)
+	}
+}
+
+// A member never stops for the verb that retires a removed node.
+func TestRevoke_MemberDoesNotRetire(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	admin, err := client.Connect(l.optionsOf("admin"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer admin.Close()
+
+	if _, err := admin.Manage(t.Context(), "linux", renewal.VerbRetire, nil); !errors.Is(err, events.ErrRefused) {
+		t.Errorf("got %v, want it refused", err)
+	}
+	if len(l.Failed()) > 0 {
+		t.Error("the node has failed")
 	}
 }
 

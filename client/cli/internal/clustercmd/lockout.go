@@ -5,13 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"dht/client"
 	"dht/client/cli/internal/app"
 	"dht/configs"
+	"dht/configs/certs/renewal"
 	"dht/events"
+	"dht/events/util/sleep"
 	"dht/nodes/settings"
 )
 
@@ -99,6 +102,7 @@ func (d departure) lockOut(ctx context.Context, a *app.App, c *client.Client, na
 	switch {
 	case err == nil:
 		defer direct.Close()
+		d.retire(ctx, c, name)
 		c = direct
 	case config == nil:
 		return err
@@ -123,6 +127,25 @@ func (d departure) lockOut(ctx context.Context, a *app.App, c *client.Client, na
 	}
 	r.Report(a, d.before, missed)
 	return nil
+}
+
+// retire stops a removed node that is up, so that its clients move to other nodes while it can still serve them. If
+// that fails, the node stops once it has noticed its revocation.
+func (d departure) retire(ctx context.Context, c *client.Client, name string) {
+	const silence, interval, maxRequests = time.Second, 100 * time.Millisecond, 50
+	if !slices.ContainsFunc(d.before, func(n client.NodeStatus) bool { return n.Name == name && n.Up }) {
+		return
+	}
+
+	// The node answers until it is about to close its NATS server.
+	for range maxRequests {
+		limited, cancel := context.WithTimeout(ctx, silence)
+		_, err := c.Manage(limited, name, renewal.VerbRetire, nil)
+		cancel()
+		if err != nil || sleep.For(ctx, interval) != nil {
+			return
+		}
+	}
 }
 
 // connectToOther connects over TCP to a node that is up, other than the named one.
