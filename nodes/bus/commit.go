@@ -127,7 +127,15 @@ func applyCommit(view *txn.View, entries []events.Request) (events.Answer, error
 		if r.Update == events.UpdateCheck {
 			continue
 		}
-		write := events.Request{Key: r.Key, Update: r.Update, Value: r.Value, TTL: r.TTL, Expires: r.Expires, Keep: r.Keep}
+
+		write := events.Request{
+			Key:     r.Key,
+			Update:  r.Update,
+			Value:   r.Value,
+			TTL:     r.TTL,
+			Expires: r.Expires,
+			Keep:    r.Keep,
+		}
 		if _, err := do(events.OpUpdate, write); err != nil {
 			return events.Answer{}, inEntry(i, err)
 		}

@@ -59,8 +59,9 @@ func (s *store) caveat(op bench.Op) string {
 	return ""
 }
 
-// open connects to the store that an argument of the form NAME/COPIES=ADDRESS names. For dht-init and dht-any, ADDRESS is
-// the path of a cluster file. A suffix of NAME, after a colon, tells builds apart. The connection lasts until the program exits.
+// open connects to the store that an argument of the form NAME/COPIES=ADDRESS names. For dht-init and dht-any, ADDRESS
+// is the path of a cluster file. A suffix of NAME, after a colon, tells builds apart. The connection lasts until the
+// program exits.
 func open(ctx context.Context, arg string) (s *store, err error) {
 	what, addr, _ := strings.Cut(arg, "=")
 	name, copies, _ := strings.Cut(what, "/")
@@ -134,11 +135,18 @@ func securedOptions(file string) (o client.Options, err error) {
 	return o, err
 }
 
+// openBucket connects to JetStream. For TLS, a comma and the CA's file follow the address.
 func openBucket(ctx context.Context, addr string, replicas int) (bench.Store, error) {
-	conn, err := nats.Connect("nats://" + addr)
+	var opts []nats.Option
+	addr, ca, isSecured := strings.Cut(addr, ",")
+	if isSecured {
+		opts = append(opts, nats.RootCAs(ca))
+	}
+	conn, err := nats.Connect("nats://"+addr, opts...)
 	if err != nil {
 		return nil, err
 	}
+
 	for tries := 50; ; tries-- { // the third server may not have joined yet
 		bucket, err := bench.NewJetStream(ctx, conn, replicas, timeout)
 		if err == nil || tries == 0 {
