@@ -17,7 +17,7 @@ type Pins struct {
 	period int // counts the periods in which the key was pinned, so that a timer ends only its own
 }
 
-// AddPin returns the request that pins key. Its answer shows whether the key still holds an intent.
+// AddPin returns the request that pins key.
 func AddPin(key []byte) events.Request {
 	r := RemovePin(key)
 	r.Reserve = true
