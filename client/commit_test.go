@@ -130,7 +130,7 @@ func TestCommit_Refused(t *testing.T) {
 	}
 
 	linux, mac, _ := c.threeKeys()
-	c.close("mac")
+	c.kill("mac")
 	c.awaitDown("mac")
 	err = cl.Commit(t.Context(), client.PutEntry(linux, nil), client.PutEntry(mac, nil))
 	if _, absent := cl.Get(t.Context(), linux); !errors.Is(err, events.ErrOwnerOffline) || absent == nil {

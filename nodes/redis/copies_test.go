@@ -76,7 +76,9 @@ func TestCopies_GetsCountOnce(t *testing.T) {
 	s := clusterOf(t, 3)
 	writer := connect(t, s.addr("linux"))
 	writer.want("DHT LEVEL all", "+OK\r\n")
-	writer.want("MSET l1 1 m1 2 a1 3", "+OK\r\n")
+	for _, set := range []string{"SET l1 1", "SET m1 2", "SET a1 3"} { // an MSET may read its keys
+		writer.want(set, "+OK\r\n")
+	}
 	const gets = 3 * 3 * 3
 	var maxExtra int64 // on a busy machine, a slow get is also sent to the other two nodes
 	for _, level := range []string{"one", "quorum", "all"} {
