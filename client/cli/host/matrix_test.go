@@ -265,13 +265,13 @@ func (l securedNode) overBus(t *testing.T, row rows) {
 			}
 			_ = nc.Flush()
 			reply := fmt.Sprint(nc.LastError())
-			return !strings.Contains(reply, `"`+subject+`"`), reply
+			return events.ReadViolation(reply).Subject != subject, reply
 		}
 	}
 	s := events.NewSubjects("")
 	classOf := map[events.Op]string{events.OpPut: "write", events.OpDelete: "write", events.OpUpdate: "write",
 		events.OpGet: "read", events.OpKeys: "read", events.OpInfo: "look", events.OpWatch: "see",
-		events.OpApply: "manage", events.OpFollow: "read"}
+		events.OpApply: "manage", events.OpFollow: "read", events.OpCommit: "write"}
 	for _, op := range append(events.Ops(), events.OpApply) {
 		row("bus, publish "+s.Node("linux", op), classOf[op], try(s.Node("linux", op), false))
 		if op != events.OpApply {
@@ -289,9 +289,11 @@ func (l securedNode) overBus(t *testing.T, row rows) {
 	}
 	for subject, class := range sorted(map[string]string{
 		s.Event("linux", events.EventPut): "node", s.Beat("linux"): "node", s.Journal("linux"): "node",
-		"_INBOX.x": "node", "_INBOX.admin.x": "node", "$JS.API.INFO": "node", "$SYS.REQ.SERVER.PING": "node",
+		"_INBOX.x": "node", "_INBOX.reader.x": "node", "$JS.API.INFO": "node", "$SYS.REQ.SERVER.PING": "node",
 		s.Of("alice").Broadcast(events.OpPut): "alice", s.Of("alice").Event("linux", events.EventPut): "node",
 		s.Of("bob").Broadcast(events.OpPut): "node",
+		// A user who may write has its own subjects, and may reply to itself.
+		"_INBOX.admin.x": "manage", "_INBOX.alice.x": "alice", "alice.x": "alice", "reader.x": "node",
 	}) {
 		row("bus, publish "+subject, class, try(subject, false))
 	}

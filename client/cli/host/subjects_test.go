@@ -91,6 +91,25 @@ func TestAccess_Commit(t *testing.T) {
 	}
 }
 
+// A commit that the NATS server denies is reported as refused, not as unknown.
+func TestAccess_CommitByReader(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	commit := func(user string) error {
+		c, err := client.Connect(l.optionsOf(user))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		return c.Commit(t.Context(), client.DeleteEntry([]byte("alice/a")))
+	}
+
+	needs.Until(t, "a limited writer commits", func() bool { return commit("alice") == nil })
+	if err := commit("reader"); !errors.Is(err, events.ErrPermission) {
+		t.Errorf("got %v, want it refused", err)
+	}
+}
+
 // The monitor shows a commit with its outcome, and history its author.
 func TestAccess_CommitIsRecorded(t *testing.T) {
 	t.Parallel()
