@@ -1,8 +1,12 @@
 // Drives the web UI as a user would, and checks what it shows.
 import assert from 'node:assert/strict'
+import { bySubject, failedGet, resume } from './activity.mjs'
 import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
 import { changedElsewhere, changedInFlight, exactBytes, unsaved, uploadBeside } from './editing.mjs'
+import { afterCut, deletedKeys, nodeReturns } from './following.mjs'
+import { brokenCollection, expiredKey, oneActionAtATime, typedTTL } from './guards.mjs'
+import { login } from './login.mjs'
 import { Screen, launch } from './screen.mjs'
 import { manyTabs, unanswered } from './tabs.mjs'
 import { ui } from './ui.mjs'
@@ -13,7 +17,7 @@ const MARKED_WITHIN = 3000 // milliseconds from killing a node until its card sh
 async function cards(screen) {
   for (const name of names) await screen.card(name, 'up')
   await screen.card('linux', 'MD5 is even')
-  await screen.card('mac', 'Holds keys whose SHA-1 is divisible by 3')
+  await screen.card('mac', 'Holds keys whose SHA-1 is divisible by 3, unless linux claims them')
   await screen.card('android', 'Holds keys that no other node claims')
   await screen.card('mac', /127\.0\.0\.1:\d+.*B free/)
 }
@@ -125,7 +129,7 @@ async function browseAll(screen) {
 const otherClient = (cluster, key, value, method = 'PUT') => fetch(`${cluster.pages.mac}v1/keys/${encodeURIComponent(key)}`, { method, body: value })
 const box = screen => Promise.all(['#key', '#value', '#ttl'].map(s => screen.page.inputValue(s)))
 
-// boxFollowsKey checks that choosing another key clears a loaded value, but keeps a typed one.
+// boxFollowsKey checks that choosing another key keeps the value, and says that it is not stored there.
 async function boxFollowsKey(screen, cluster) {
   await otherClient(cluster, 'first', 'one')
   await otherClient(cluster, 'second', 'two')
@@ -133,15 +137,19 @@ async function boxFollowsKey(screen, cluster) {
   await screen.edits('one')
   assert.deepEqual(await box(screen), ['first', 'one', ''])
   await screen.page.fill('#key', 'second')
-  assert.deepEqual(await box(screen), ['second', '', ''])
+  assert.deepEqual(await box(screen), ['second', 'one', ''])
+  await screen.shows('#outcome', 'The editor holds the value of first')
+  await screen.shows('#unsaved', 'unsaved')
+  await screen.submit('put', 'copy')
+  await screen.shows('#outcome', 'copy is stored on')
+  assert.equal(await read(cluster, 'copy'), 'one')
   await screen.page.fill('#value', 'typed')
   await screen.page.fill('#key', 'third')
   assert.deepEqual(await box(screen), ['third', 'typed', ''])
   await screen.page.click('#put')
   await screen.shows('#outcome', 'third is stored on')
   await screen.page.fill('#key', 'second')
-  assert.deepEqual(await box(screen), ['second', '', '']) // a stored value is cleared too
-  await screen.page.press('#key', 'Enter')
+  await screen.page.press('#key', 'Enter') // asks nothing, because the value is stored under its own key
   await screen.edits('two')
   assert.deepEqual(await box(screen), ['second', 'two', ''])
   const raw = Uint8Array.from([0, 255])
@@ -169,6 +177,7 @@ async function conditionalWrites(screen, cluster) {
   await screen.shows('#outcome .headline', 'Another client has changed shared')
   await screen.shows('.versus > :nth-child(1)', /Yours.*mine at last/)
   await screen.shows('.versus > :nth-child(2)', /Theirs.*theirs/)
+  assert.deepEqual(await screen.page.locator('#outcome :is(del, ins)').allTextContents(), ['theirs', 'mine at last'])
   assert.equal(await read(cluster, 'shared'), 'theirs')
   await screen.accessible()
   await screen.page.click('text=Overwrite with mine')
@@ -216,6 +225,8 @@ async function timeToLive(screen, cluster) {
   assert.ok(await expires() > at)
   await screen.page.fill('#key', 'lasting')
   assert.equal(await screen.page.inputValue('#ttl'), '')
+  await screen.page.fill('#key', 'brief')
+  assert.equal(await screen.page.inputValue('#ttl'), '1h')
 }
 
 async function json(screen, cluster) {
@@ -375,6 +386,7 @@ async function deleteKeepsCondition(screen, cluster) {
 // phone checks that long keys and values do not widen the page, and that scrolling panels do not lengthen it.
 async function phone(screen, cluster) {
   await Promise.all(Array.from({ length: 100 }, (_, i) => fetch(`${cluster.pages.linux}v1/keys/${i}`, { method: 'PUT', body: 'x' })))
+  await screen.shows('.card .share', '% of all keys')
   await screen.submit('put', 'k'.repeat(1000), 'v'.repeat(5000))
   await screen.shows('#outcome', 'is stored on')
   await screen.shows('#tail li', 'kkkk')
@@ -425,7 +437,14 @@ const browser = await launch()
 try {
   // Reduced motion, because the checks measure positions and smooth scrolling takes time.
   const desktop = await Screen.open(browser, cluster.pages.linux, { viewport: { width: 1280, height: 900 }, reducedMotion: 'reduce' })
-  for (const step of [cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive, json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, deleteKeepsCondition, links, unsaved, changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections, tree, search, manyTabs, unanswered]) {
+  const steps = [
+    cards, firstScreen, putGetExplain, forms, hostile, browse, browseAll, boxFollowsKey, conditionalWrites, timeToLive,
+    json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, deleteKeepsCondition, links, unsaved,
+    changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections,
+    brokenCollection, typedTTL, expiredKey, oneActionAtATime, bySubject, resume, failedGet, nodeReturns, deletedKeys,
+    afterCut, tree, search, manyTabs, unanswered,
+  ]
+  for (const step of steps) {
     console.time(step.name)
     await step(desktop, cluster)
     console.timeEnd(step.name)
@@ -441,6 +460,7 @@ try {
   }
   await copies(browser, `${dir}/dht`, `${dir}/copies`)
   await ui(browser, `${dir}/dht`, `${dir}/ui`)
+  await login(browser, `${dir}/dht`, `${dir}/login`)
   console.log('web UI: all checks passed on the desktop and the phone')
 } finally {
   await browser.close()

@@ -1,6 +1,7 @@
 // Checks of the web UI with three copies of each key, and a node that is down for a while.
 import assert from 'node:assert/strict'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { noQuorum } from './activity.mjs'
 import { Cluster, names } from './cluster.mjs'
 import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
@@ -43,6 +44,7 @@ export async function copies(browser, binary, dir) {
     await screen.page.click('#browse button')
     await screen.shows('#browse-list li', /greeting.*on android, (linux and mac|mac and linux)/)
     await screen.shows('#keys-sum', '1 key in all')
+    await noQuorum(screen, cluster, KEY)
     await history(screen, cluster)
     await undoPrefix(screen, cluster)
     await undoWithTTL(screen, cluster)

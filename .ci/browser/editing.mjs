@@ -123,6 +123,9 @@ export async function history(screen, cluster) {
   await screen.submit('history', 'past')
   await screen.shows('#outcome', '5 versions of past')
   await screen.shows('#revisions li:first-child', /deleted$/)
+  assert.equal(await page.isVisible('#ttl'), false)
+  await page.press('#key', 'Control+Enter') // must not store the hidden, empty editor
+  await screen.shows('#outcome', '5 versions of past')
   await row(1).locator('.revision').click()
   assert.deepEqual([await lines('del'), await lines('ins')], [['b'], ['c']])
   await page.selectOption('#compare', '3')

@@ -16,7 +16,14 @@ export class Screen {
   problems = [] // errors, unexpected dialogs and violations of the content security policy
   failedLoads = [] // expected while a node is down, so only shown when a check fails
 
+  // open shows url in a new window, and waits until the page is live.
   static async open(browser, url, options) {
+    const screen = await Screen.load(browser, url, options)
+    await screen.shows('#link', 'live')
+    return screen
+  }
+
+  static async load(browser, url, options) {
     const screen = new Screen()
     const context = await browser.newContext(options)
     await context.exposeBinding('report', (_, what) => screen.problems.push(what))
@@ -32,7 +39,6 @@ export class Screen {
     screen.page.on('console', message => screen.onConsole(message))
     screen.page.on('requestfailed', request => screen.failedLoads.push(`${request.url()}: ${request.failure().errorText}`))
     await screen.page.goto(url)
-    await screen.shows('#link', 'live')
     return screen
   }
 
@@ -52,6 +58,11 @@ export class Screen {
       const { problems, failedLoads } = this
       throw new Error(`${selector} does not show ${text}: ${JSON.stringify({ shown, problems, failedLoads })}`, { cause })
     }
+  }
+
+  // lacks waits until no matching element with the text is visible.
+  async lacks(selector, text) {
+    await this.page.locator(selector).filter({ hasText: text, visible: true }).first().waitFor({ state: 'detached' })
   }
 
   // edits waits until the editor holds text.
@@ -75,7 +86,10 @@ export class Screen {
   // submit fills in the key box and presses the button for verb.
   async submit(verb, key, value) {
     await this.page.fill('#key', key)
-    if (value !== undefined) await this.page.fill('#value', value)
+    if (value !== undefined) {
+      if (await this.page.isVisible('#preview')) await this.page.click('#discard') // the previous key's value
+      await this.page.fill('#value', value)
+    }
     await this.page.click(`#${verb}`)
   }
 

@@ -1,68 +1,9 @@
 // Checks of dht ui, against a cluster with TLS and users.
 import assert from 'node:assert/strict'
-import { execFile, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { setTimeout as pause } from 'node:timers/promises'
-import { promisify } from 'node:util'
-import { freePorts } from './cluster.mjs'
-import { Screen } from './screen.mjs'
-
-// eventually repeats attempt until it does not throw.
-async function eventually(attempt) {
-  for (const limit = Date.now() + 30_000; ; await pause(50)) {
-    try {
-      return await attempt()
-    } catch (err) {
-      if (Date.now() > limit) throw err
-    }
-  }
-}
-
-// Machine runs dht with a home directory of its own.
-class Machine {
-  children = []
-
-  constructor(binary, dir) {
-    this.binary = binary
-    this.dir = dir
-    this.env = { PATH: process.env.PATH, HOME: dir, TMPDIR: `${dir}/tmp`, BROWSER: `${dir}/browser` }
-    mkdirSync(this.env.TMPDIR, { recursive: true })
-    writeFileSync(this.env.BROWSER, '#!/bin/sh\nprintf %s "$*" > ~/opening && mv ~/opening ~/opened-$PPID\n', { mode: 0o700 })
-  }
-
-  async run(...args) {
-    return (await promisify(execFile)(this.binary, args, { cwd: this.dir, env: this.env })).stdout.trim()
-  }
-
-  start(args, login) {
-    const child = spawn(this.binary, args, { env: { ...this.env, ...login }, stdio: ['ignore', 'ignore', 'inherit'] })
-    this.children.push(child)
-    return child
-  }
-
-  async init() {
-    await this.run('init', 'home', 'linux=127.0.0.1')
-    const file = `${this.dir}/home/cluster.toml`
-    const ports = await freePorts(8)
-    writeFileSync(file, readFileSync(file, 'utf8').replaceAll(/127\.0\.0\.1:\d+/g, () => `127.0.0.1:${ports.pop()}`))
-    this.node = this.start(['node'])
-    await eventually(() => this.run('put', 'notes/a', 'milk'))
-  }
-
-  // open starts dht ui, and opens the file that it passes to the browser.
-  async open(browser, login) {
-    const command = this.start(['ui', '-q'], login)
-    const file = await eventually(() => readFileSync(`${this.dir}/opened-${command.pid}`, 'utf8'))
-    assert.equal(statSync(file).mode & 0o777, 0o600)
-    return { command, file, screen: await Screen.open(browser, `file://${file}`) }
-  }
-
-  async addUser(name, ...rights) {
-    return { NATS_USER: name, NATS_PASSWORD: await this.run('users', 'add', name, ...rights) }
-  }
-}
+import { Machine, eventually } from './machine.mjs'
 
 async function edits(screen, machine, value) {
   const { page } = screen
@@ -99,6 +40,11 @@ async function asAdmin(browser, machine) {
   const { command, file, screen } = await machine.open(browser)
   await edits(screen, machine, 'tea')
   await undoes(screen, machine)
+  await screen.shows('#user', 'admin')
+  assert.equal(await screen.page.isVisible('#log-out'), false) // the command has the login
+  for (const link of await screen.page.locator('footer a:visible').evaluateAll(all => all.map(a => a.href))) {
+    assert.equal((await fetch(link)).status, 200, link)
+  }
 
   assert.deepEqual(await screen.page.context().cookies(), [])
   for (const path of ['/', '/v1/keys/notes/a', '/v1/events']) {
@@ -128,6 +74,8 @@ async function asWriter(browser, machine, name, ...rights) {
   await edits(screen, machine, `from-${name}`)
   assert.match(await machine.run('history', 'notes/a'), new RegExp(`${name} .*web UI edit`))
 
+  await screen.shows('#tail-limit', 'Only changes to keys are shown')
+
   await screen.page.click('#tab-recent')
   await screen.shows('.advice', 'dht ui --admin')
   await screen.page.click('#history')
@@ -137,13 +85,32 @@ async function asWriter(browser, machine, name, ...rights) {
 
 async function asReader(browser, machine) {
   const { screen } = await machine.open(browser, await machine.addUser('eve', '--role', 'reader'))
-  await screen.submit('put', 'forbidden', '1')
-  await screen.shows('#outcome', 'requires a writer')
+  await screen.shows('#user', 'eve reader')
+  assert.equal(await screen.count(':is(#put, #delete, #upload):visible'), 0)
+  const refused = await fetch(new URL('v1/keys/forbidden', screen.page.url()), { method: 'PUT', body: '1' })
+  assert.match((await refused.json()).error, /requires a writer/)
 
   await machine.run('users', 'remove', 'eve')
   await eventually(() => screen.shows('#verdict', 'does not accept this login'))
   await screen.shows('#link', 'disconnected')
   assert.equal(await screen.page.locator('.card').count(), 0)
+  assert.deepEqual(screen.problems, [])
+}
+
+// withNewPrefixes checks that the keys and the activity follow the login's prefixes.
+async function withNewPrefixes(browser, machine) {
+  const { screen } = await machine.open(browser, await machine.addUser('kim', '--role', 'reader', '--keys', 'notes/'))
+  await screen.shows('#browse-list', 'notes/')
+
+  for (const [rights, key] of [[['--keys', 'shop/', '--keys', 'toys/'], 'toys/ball'], [['--all-keys'], 'free']]) {
+    await machine.run('users', 'set', 'kim', ...rights)
+    await eventually(async () => {
+      await machine.run('put', key, '1')
+      assert.match(await screen.page.textContent('#tail'), new RegExp(key))
+    })
+    await screen.shows('#browse-list', key.replace(/\/.*/, '/'))
+    assert.equal(await screen.count('#browse-list >> text=notes/'), key === 'free' ? 1 : 0)
+  }
   assert.deepEqual(screen.problems, [])
 }
 
@@ -163,8 +130,9 @@ export async function ui(browser, binary, dir) {
     await asWriter(browser, machine, 'bob')
     await asWriter(browser, machine, 'ann', '--keys', 'notes/')
     await asReader(browser, machine)
+    await withNewPrefixes(browser, machine)
     await withSnap(browser, machine)
   } finally {
-    for (const child of machine.children) child.kill('SIGKILL')
+    machine.stop()
   }
 }

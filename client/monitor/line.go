@@ -22,6 +22,8 @@ type Line struct {
 	Bytes   int64 // size of the value
 	Expires int64 // Unix milliseconds; 0 means never
 	Answers []Answer
+	Outcome events.Status // of the request as a whole; empty if the answers do not show it
+	Cause   string        // why the request has failed, if it has
 	Took    time.Duration // from the request to its last answer; at least the longest Took of Answers
 	Detail  string        // an event's detail, a decoding error, or the cause of a loss
 	Lost    int64         // number of messages or lines lost
@@ -49,6 +51,8 @@ type lineJSON struct {
 	Bytes   int64          `json:"bytes,omitempty"`
 	Expires int64          `json:"expires,omitempty"`
 	Answers []answerJSON   `json:"answers,omitempty"`
+	Outcome events.Status  `json:"outcome,omitempty"`
+	Cause   string         `json:"cause,omitempty"`
 	US      int64          `json:"us,omitempty"`
 	Detail  string         `json:"detail,omitempty"`
 	Lost    int64          `json:"lost,omitempty"`
@@ -68,6 +72,7 @@ func (l Line) MarshalJSON() ([]byte, error) {
 		Time: l.Time.UTC().Format("2006-01-02T15:04:05.000Z"), Event: l.Event, Op: l.Op, Node: l.Node,
 		KeyText: client.TextOf(l.Key), Version: l.Version,
 		Bytes: l.Bytes, Expires: l.Expires, US: l.Took.Microseconds(), Detail: l.Detail, Lost: l.Lost,
+		Outcome: l.Outcome, Cause: l.Cause,
 	}
 	if l.Op != "" || l.Event != "" {
 		out.Subject = &l.Subject

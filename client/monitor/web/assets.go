@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"net/http"
 	"path"
+	"strings"
 	"time"
 )
 
@@ -50,7 +51,14 @@ func (a *asset) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h.Set("Content-Type", a.kind)
 	h.Set("Cache-Control", "no-cache")
 	h.Set("ETag", a.tag)
+	r.Header.Del("Range") // many overlapping ranges would make a long response for a client without a login
 	http.ServeContent(w, r, a.name, time.Time{}, bytes.NewReader(a.content))
+}
+
+// isAsset reports whether urlPath is exactly that of a file of the web UI.
+func isAsset(urlPath string) bool {
+	info, err := fs.Stat(assets, strings.TrimPrefix(urlPath, "/"))
+	return urlPath == "/" || err == nil && !info.IsDir()
 }
 
 // mountAssets serves index.html at / and every file below /assets/.

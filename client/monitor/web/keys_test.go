@@ -166,7 +166,6 @@ func TestKeys_OddRequests(t *testing.T) {
 		"GET / HTTP/1.1\r\n\r\n":                                                                       400,
 		"GET / HTTP/1.1\r\nHost: localhost\r\nX: " + strings.Repeat("x", 64<<10) + "\r\n\r\n":          431,
 		"PUT /v1/keys/k HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: gzip\r\n\r\n":                501,
-		"GET /assets/app.js HTTP/1.1\r\nHost: localhost\r\nRange: bytes=9999999-\r\n\r\n":              416,
 		"GET /v1/status HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: x\r\n\r\n": 400,
 	} {
 		conn, err := net.Dial("tcp", addr)

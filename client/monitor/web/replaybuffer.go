@@ -21,9 +21,9 @@ type replayBuffer struct {
 
 // event is a [monitor.Line], encoded as a server-sent event.
 type event struct {
-	number uint64
-	key    []byte // the line's key, if any
-	text   []byte
+	number   uint64
+	audience audience
+	text     []byte
 }
 
 const (
@@ -39,8 +39,8 @@ func newReplayBuffer(now time.Time) replayBuffer {
 func (p *replayBuffer) id() string { return fmt.Sprintf("%s-%d", p.run, p.last) }
 
 // keep appends an event, and drops the oldest ones that exceed the limits.
-func (p *replayBuffer) keep(key, text []byte) {
-	p.events = append(p.events, event{p.last, key, text})
+func (p *replayBuffer) keep(to audience, text []byte) {
+	p.events = append(p.events, event{p.last, to, text})
 	p.bytes += len(text)
 	for p.bytes > maxReplayBytes || len(p.events) > maxReplayEvents {
 		p.bytes -= len(p.events[0].text)
@@ -84,8 +84,7 @@ func (h *broadcaster) catchUp(v *viewer, id string) {
 	for _, e := range events {
 		// acquire counts an event against the memory limit for all viewers' queues, and fails at that limit.
 		switch {
-		// Skip the keys that the user may not read.
-		case len(e.key) > 0 && !v.user.Owns(e.key):
+		case !e.audience.includes(v.user):
 		case !h.acquire(e.text):
 			lost++
 		default:

@@ -1,18 +1,19 @@
-// The key browser: a search, the tree of keys, and a summary. Open levels follow changes.
+// The key browser: a search, the tree of keys, and a summary. It is stale whenever a key or the set of nodes that
+// answer may have changed, and is then fetched again as far as the user has opened it.
 
 import { arrows, byId, setOptions, setText } from './dom.js'
 import { totalKeys } from './holdings.js'
 import { DELIMITERS, matches } from './listing.js'
+import { Refresher } from './refresher.js'
 import { Level } from './tree.js'
-import { legible, listed, plural, toBytes, toHex } from './words.js'
+import { legible, listed, plural, timeOfDay, toBytes, toHex } from './words.js'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
-const REFRESH_EVERY = 2000 // milliseconds between two refreshes
 const REVEALED = 8 // levels that open by themselves to show the selected key
 
 // browse creates the key browser. It calls show with the key that the user chose, and restore with a folder. It returns
-// these functions: nodes takes the current nodes, open lists one node's keys, select marks a key, changed is to be
-// called after any write, and wrote after a write by this user.
+// these functions: nodes takes the current nodes, open lists one node's keys, select marks a key, restart lists the
+// keys anew, and invalidate is as for a Refresher.
 export function browse({ show, restore }) {
   const node = byId('browse-node')
   const prefix = byId('browse-prefix')
@@ -23,7 +24,8 @@ export function browse({ show, restore }) {
   const stops = arrows(lists)
 // tree is the state that all levels share; see Level in tree.js.
   const tree = { node: '', scope: [], opened: new Set(), selected: '', drawn, failed, restore }
-  let root, known = [], typing, refreshing, busy = false
+  const refresher = new Refresher(refresh, summary)
+  let root, known = [], typing
   let search // the level of the keys that contain the text elsewhere than at their start
   let copies
   let loading = false // until the first page arrives, the list is the previous one
@@ -34,19 +36,21 @@ export function browse({ show, restore }) {
     const levels = [...root.levels(), ...search?.levels() ?? []]
     const missing = missingKeys(levels.flatMap(level => level.silent))
     const isEmpty = !levels.some(level => level.rows.size)
-    showNote(missing || (isEmpty ? nothing() : ''))
+    const failure = levels.find(level => level.error && level.error.code !== 'offline')?.error
+    if (levels.some(lacksRunningNode)) refresher.invalidate()
+    showNote((failure && reason(tree.node, failure)) || missing || (isEmpty ? nothing() : ''))
     summary()
     stops.refresh()
   }
 
   function failed(err, level) {
-    if (loading) list.replaceChildren()
     if (!level.rows.size || err.code !== 'offline') showNote(reason(tree.node, err)) // the banner reports a lost connection
+    if (err.code !== 'offline' || loading) level.clear()
+    if (isTemporary(err)) refresher.invalidate()
     loading = false
   }
 
   function nothing() {
-    if (search?.error) return reason(tree.node, search.error)
     if (search?.searching) return 'Searching …'
     if (!tree.node && !root.prefix.length) return 'There are no keys yet. Put one.'
     return `No keys${tree.node ? ` on ${tree.node}` : ''}${search ? ' contain this text' : ''}.`
@@ -59,7 +63,9 @@ export function browse({ show, restore }) {
 
   function summary() {
     if (!root || loading) return
-    setText(byId('keys-sum'), search ? searchSummary() : total())
+    const { outdatedSince } = refresher
+    const parts = [search ? searchSummary() : total(), outdatedSince && `listed at ${timeOfDay(outdatedSince)}`]
+    setText(byId('keys-sum'), parts.filter(Boolean).join(' · '))
   }
 
   function searchSummary() {
@@ -87,6 +93,7 @@ export function browse({ show, restore }) {
     loading = true
     root.load()
     startSearch()
+    refresher.reset()
   }
 
   function startSearch() {
@@ -99,17 +106,12 @@ export function browse({ show, restore }) {
     search.load()
   }
 
-  // refresh waits while the user is working in the list.
-  async function refresh() {
-    refreshing = undefined
-    if (busy || document.hidden || list.contains(document.activeElement)) return changed()
-    busy = true
-    await root?.refresh()
-    busy = false
-  }
+  // lacksRunningNode reports whether a node is up, but has not answered, as just after its start.
+  const lacksRunningNode = level => level.silent.some(({ node: name }) => known.some(n => n.name === name && n.up))
 
-  function changed() {
-    refreshing ??= setTimeout(refresh, REFRESH_EVERY)
+  async function refresh() {
+    await root?.refresh()
+    await search?.refresh()
   }
 
   byId('browse').addEventListener('submit', event => {
@@ -129,11 +131,8 @@ export function browse({ show, restore }) {
   })
 
   return {
-    changed,
-    wrote() {
-      root?.refresh()
-      startSearch() // a scan is too expensive to repeat after the writes of others
-    },
+    invalidate: options => refresher.invalidate(options),
+    restart: start,
     nodes(nodes, copiesOfKey, scope) {
       copies = copiesOfKey
       tree.scope = scope
@@ -159,6 +158,9 @@ export function browse({ show, restore }) {
     },
   }
 }
+
+// isTemporary reports whether a listing that has failed may succeed without a change by the user.
+const isTemporary = ({ status }) => !(status >= 400 && status < 500)
 
 // missingKeys explains why a listing lacks the keys of some nodes. Those that are down share a sentence.
 function missingKeys(failures) {

@@ -96,8 +96,9 @@ function lastSeen({ silence_ms: silence }, server) {
 
 // shareNote returns the node's actual share of the keys, where that adds to its description.
 function shareNote(node, nodes) {
+  const isTotalKnown = nodes.every(n => n.up || storesNothing(n))
   const meaningful = node.share > 0 && !holdsAll(node, nodes) && !nodes.some(n => n.pinned)
-  return meaningful ? `${percent(node.share)} of all keys` : ''
+  return isTotalKnown && meaningful ? `${percent(node.share)} of all keys` : ''
 }
 
 const figures = {

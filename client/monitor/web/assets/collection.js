@@ -4,41 +4,119 @@ import { button, el } from './dom.js'
 import { legible, plural } from './words.js'
 
 const PAGE = 200 // rows
-const STRING = /"(?:[^"\\]|\\.)*"/g
+const TOKEN = /"(?:[^"\\]|\\.)*"|[[\]{}:,]|[^ \t\r\n[\]{}:,"]+|"/g
+const SCORE = /^[+-]?((\d+\.?\d*|\.\d+)(e[+-]?\d+)?|inf(inity)?)$/i
+const BASE64 = /^([a-z\d+/]{4})*([a-z\d+/]{2}==|[a-z\d+/]{3}=)?$/i
 
-// A shape is the JSON without whitespace, and with s for each string.
-const LIST = /^\{s:s,s:\[[s,]*\]\}$/
-const PAIRS = /^\{s:s,s:\{[s:,]*\}\}$/
 const TYPES = new Map([
-  ['hash', { title: 'hash', noun: 'field', columns: ['Field', 'Value'], shape: PAIRS }],
-  ['set', { title: 'set', noun: 'member', columns: ['Member'], shape: LIST }],
-  ['zset', { title: 'sorted set', noun: 'member', columns: ['Member', 'Score'], shape: PAIRS }],
+  ['hash', { title: 'hash', noun: 'field', columns: ['Field', 'Value'], brackets: '{}' }],
+  ['set', { title: 'set', noun: 'member', columns: ['Member'], brackets: '[]' }],
+  ['zset', { title: 'sorted set', noun: 'member', columns: ['Member', 'Score'], brackets: '{}' }],
 ])
 
-// parseCollection returns {caption, columns, rows}, or null if text is not a collection. It reads the strings in order,
-// because a JavaScript object would move numeric names to the front.
-export function parseCollection(text) {
-  if (!/^\s*\{\s*"\$dht"/.test(text)) return null
+// Mistake is the first place where a text departs from the form of a collection.
+class Mistake extends Error {
+  constructor(expected, start, length) {
+    super(`expected ${expected}`)
+    this.start = start
+    this.end = start + length
+  }
+}
+
+// Tokens reads JSON, and throws a Mistake at the first token that is not the expected one.
+class Tokens {
+  #all
+  #end
+  #at = 0
+
+  constructor(text) {
+    this.#all = [...text.matchAll(TOKEN)]
+    this.#end = text.length
+  }
+
+  // accept reads the next token if it is the given one. undefined stands for the end.
+  accept(token) {
+    const matches = this.#all[this.#at]?.[0] === token
+    if (matches) this.#at++
+    return matches
+  }
+
+  expect(...tokens) {
+    for (const token of tokens) if (!this.accept(token)) this.fail(token ?? 'nothing more')
+  }
+
+  // string reads a string, which isValid must accept. what describes such a string.
+  string(what, isValid) {
+    const token = this.#all[this.#at]?.[0] ?? ''
+    if (!token.startsWith('"')) this.fail('a string in double quotes')
+
+    let text
+    try {
+      text = JSON.parse(token)
+    } catch {
+      this.fail('a string on one line, with valid escapes and a closing quote')
+    }
+    if (!isValid(text)) this.fail(what)
+    this.#at++
+    return text
+  }
+
+  fail(expected) {
+    const token = this.#all[this.#at]
+    throw new Mistake(expected, token?.index ?? this.#end, token?.[0].length ?? 0)
+  }
+}
+
+const isText = text => !text.startsWith('base64:') || BASE64.test(text.slice('base64:'.length))
+const isScore = text => SCORE.test(text) && (/inf/i.test(text) || Number.isFinite(Number(text)))
+
+// read returns the name of a collection's type and its rows, or throws a Mistake. It accepts what the nodes accept; see
+// package collection. It reads the strings in order, because a JavaScript object would move numeric names to the front.
+function read(text) {
+  const tokens = new Tokens(text)
+  tokens.expect('{', '"$dht"', ':')
+  const name = tokens.string('"hash", "set" or "zset"', word => TYPES.has(word))
+  const [open, close] = TYPES.get(name).brackets
+  tokens.expect(',', '"value"', ':', open)
+
+  const string = () => tokens.string('valid base64 after base64:', isText)
+  const rows = []
+  while (!tokens.accept(close)) {
+    if (rows.length && !tokens.accept(',')) tokens.fail(`, or ${close}`)
+    const row = [string()]
+    if (name !== 'set') {
+      tokens.expect(':')
+      row.push(name === 'zset' ? tokens.string('a score, such as "1.5"', isScore) : string())
+    }
+    rows.push(row)
+  }
+  tokens.expect('}', undefined)
+  return { name, rows }
+}
+
+// looksLikeCollection reports whether text begins as a collection does.
+export const looksLikeCollection = text => /^\s*\{\s*"\$dht"/.test(text)
+
+// mistakeIn returns the Mistake that keeps text from being a collection, or null.
+export function mistakeIn(text) {
   try {
-    JSON.parse(text)
-  } catch {
+    read(text)
     return null
+  } catch (err) {
+    if (err instanceof Mistake) return err
+    throw err
   }
+}
 
-// The strings are "$dht", the type's name, "value", and then the elements.
-  const [, name, field, ...elements] = text.match(STRING).map(token => JSON.parse(token))
-  const type = TYPES.get(name)
-  const shape = text.replace(STRING, 's').replace(/\s/g, '')
-  if (field !== 'value' || !type?.shape.test(shape)) return null
+// parseCollection returns {title, caption, columns, rows}, or null if text is not a collection.
+export function parseCollection(text) {
+  if (!looksLikeCollection(text) || mistakeIn(text)) return null
 
-  const { title, noun, columns } = type
-  const byName = new Map()
-  for (let i = 0; i < elements.length; i += columns.length) {
-    byName.set(elements[i], elements.slice(i, i + columns.length))
-  }
-  const rows = [...byName.values()]
+  const { name, rows: all } = read(text)
+  const { title, noun, columns } = TYPES.get(name)
+  const rows = [...new Map(all.map(row => [row[0], row])).values()]
   if (name === 'zset') rows.sort((a, b) => score(a) - score(b))
-  return { caption: `${title}, ${plural(rows.length, noun)}`, columns, rows }
+  return { title, caption: `${title}, ${plural(rows.length, noun)}`, columns, rows }
 }
 
 const score = ([, text]) => Number(text.replace(/inf$/, 'Infinity'))

@@ -1,6 +1,7 @@
 // The difference between two texts, line by line.
 
 import { el } from './dom.js'
+import { pretty } from './json.js'
 import { legible, plural } from './words.js'
 
 const MAX_CELLS = 4_000_000 // of the table of common subsequences; a larger change is shown as a replacement
@@ -36,10 +37,16 @@ function edits(a, b) {
 }
 
 // diff returns an element that shows how before became after.
-export function diff(before, after) {
+function diff(before, after) {
   const all = edits(...[before, after].map(text => (text ? text.split('\n') : [])))
   const near = i => i >= 0 && all.slice(Math.max(0, i - CONTEXT), i + CONTEXT + 1).some(([name]) => name !== 'span')
   const rows = all.flatMap((row, i) => (near(i) ? [row] : !i || near(i - 1) ? [['i', '⋯']] : []))
   if (rows.length > MAX_ROWS) rows.splice(MAX_ROWS, Infinity, ['i', plural(rows.length - MAX_ROWS, 'more line')])
   return el('pre', { class: 'diff' }, rows.map(([name, line]) => el(name, null, line.replace(/[^\t]+/g, legible))))
+}
+
+// textDiff is like diff, but formats JSON first, unless that would hide the difference.
+export function textDiff(...texts) {
+  const [before, after] = texts.map(text => pretty(text) ?? text)
+  return before === after ? diff(...texts) : diff(before, after)
 }

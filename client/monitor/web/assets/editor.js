@@ -12,10 +12,13 @@ export class Editor {
   #bytes // the value, if it is not in the text area
   #newline
   #asTable = false // the text is a collection, and a table is shown in its place
-  #saved // {text, bytes, newline, ttl, expires} when last read or written
+  #keyIsOther = false
+  #ttlEdits = 0 // counts inputs, because a TTL that is typed again has the same text
+  #saved // {text, bytes, newline, ttlEdits, ttl, expires} when last read or written
 
   constructor() {
     this.open()
+    this.#ttl.addEventListener('input', () => this.#ttlEdits++)
     byId('box').addEventListener('input', () => this.#draw())
     byId('format').addEventListener('click', () => {
       this.#area.value = pretty(this.#area.value)
@@ -65,27 +68,57 @@ export class Editor {
     this.#draw()
   }
 
-  // expiry is the argument for api.put. A TTL that was not edited keeps its expiry time, unless that has passed.
+  set readOnly(readOnly) {
+    this.#area.readOnly = this.#ttl.readOnly = readOnly
+  }
+
+  // select shows the text, with a part of it selected.
+  select(start, end) {
+    this.#showTable(false)
+    this.#area.focus()
+    this.#area.setSelectionRange(start, end)
+  }
+
+  // expiry is the argument for api.put. A TTL that was not typed keeps its expiry time, unless that has passed.
   get expiry() {
-    const { ttl, expires } = this.#saved
-    return expires > Date.now() && this.#ttl.value === ttl ? { expires } : { ttl: this.#ttl.value.trim() }
+    const ttl = this.#ttl.value.trim()
+    if (/^(none|never)?$/i.test(ttl)) return {}
+    const { expires } = this.#saved
+    return expires > Date.now() && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl }
+  }
+
+  #hasTypedTTL(since) {
+    return this.#ttlEdits !== since.ttlEdits && Boolean(this.#ttl.value || since.ttl)
+  }
+
+  // setKeyIsOther records whether the typed key differs from that of the saved value. Another key inherits a TTL only if
+  // that was typed.
+  setKeyIsOther(isOther) {
+    this.#keyIsOther = isOther
+    if (!this.#hasTypedTTL(this.#saved)) this.#ttl.value = isOther ? '' : this.#saved.ttl
+    this.#draw()
   }
 
   snapshot() {
-    return { text: this.#area.value, bytes: this.#bytes, newline: this.#newline, ttl: this.#ttl.value }
+    return { text: this.#area.value, bytes: this.#bytes, newline: this.#newline, ttl: this.#ttl.value, ttlEdits: this.#ttlEdits }
   }
 
   changedSince(snapshot) {
-    return Object.entries(this.snapshot()).some(([name, value]) => value !== snapshot?.[name])
+    return this.#hasOtherValue(snapshot) || this.#hasTypedTTL(snapshot)
+  }
+
+  #hasOtherValue({ text, bytes, newline }) {
+    return text !== this.#area.value || bytes !== this.#bytes || newline !== this.#newline
   }
 
   markSaved(snapshot, expires) {
     this.#saved = { ...snapshot, expires }
+    this.#keyIsOther = false
     this.#draw()
   }
 
   get dirty() {
-    return this.changedSince(this.#saved)
+    return Boolean(this.#saved) && this.changedSince(this.#saved)
   }
 
   // mayDiscard reports whether the contents may be replaced. It asks the user about unsaved changes.
@@ -95,7 +128,7 @@ export class Editor {
 
   // mayReplaceValue is like mayDiscard, but ignores the TTL.
   mayReplaceValue() {
-    return !this.changedSince({ ...this.#saved, ttl: this.#ttl.value }) || this.mayDiscard()
+    return !this.#hasOtherValue(this.#saved) || this.mayDiscard()
   }
 
   #draw() {
@@ -108,6 +141,6 @@ export class Editor {
     byId('as-json').hidden = !this.#asTable
     byId('as-table').hidden = this.#asTable || !collection
     byId('format').hidden = this.#asTable || (pretty(text) ?? text).trim() === text.trim()
-    byId('discard').hidden = byId('unsaved').hidden = !this.dirty
+    byId('discard').hidden = byId('unsaved').hidden = !this.dirty && !(this.#keyIsOther && (text || this.#bytes))
   }
 }

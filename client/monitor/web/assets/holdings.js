@@ -1,7 +1,7 @@
 // What the nodes hold, in plain words. A node's field expected is the fraction of all keys that the rules predict for
 // it, and pinned means that its rule is a prefix.
 
-import { plural, ruleInWords } from './words.js'
+import { parseRule, plural, ruleInWords } from './words.js'
 
 const WHOLE = 0.9999 // expected shares are sums of floating-point numbers
 
@@ -23,8 +23,28 @@ export function holding(node, nodes, copies) {
     return node.expected ? `a copy of ${fraction(node.expected)}` : rule
   }
   const shared = isFallback(node) && nodes.filter(isFallback).length > 1
-  return shared && node.expected ? fraction(node.expected) : rule
+  if (shared && node.expected) return fraction(node.expected)
+
+  // At one copy, the first rule that claims a key wins.
+  const rivals = copies === 1 ? nodes.slice(0, nodes.findIndex(n => n.name === node.name)).filter(n => overlap(n.rule, node.rule)) : []
+  if (!rivals.length) return rule
+  return `${rule}, unless ${rivals.length === 1 ? `${rivals[0].name} claims` : 'an earlier rule claims'} them`
 }
+
+// overlap reports whether two rules may claim the same key.
+function overlap(...rules) {
+  if (rules.some(rule => /^(otherwise|nothing)/.test(rule))) return false
+  const [a, b] = rules.map(parseRule)
+  if (a.prefix !== undefined && b.prefix !== undefined) return a.prefix.startsWith(b.prefix) || b.prefix.startsWith(a.prefix)
+  if (!a.hash || a.hash !== b.hash) return true
+
+  // Two residues go together if they are equal modulo the greatest common divisor of their moduli.
+  const divisor = gcd(a.modulus, b.modulus)
+  const distance = (((b.from - a.from) % divisor) + divisor) % divisor
+  return distance <= a.to - a.from || divisor - distance <= b.to - b.from
+}
+
+const gcd = (a, b) => (b ? gcd(b, a % b) : a)
 
 function fraction(share) {
   const percent = Math.max(1, Math.round(share * 100))

@@ -1,9 +1,9 @@
 // Elements that describe the outcome of a request in the key box.
 
 import { linkTo } from './address.js'
-import { valueURL } from './api.js'
 import { collectionTable, parseCollection } from './collection.js'
-import { button, el, keyName } from './dom.js'
+import { textDiff } from './diff.js'
+import { button, el, keyName, setText } from './dom.js'
 import { drawImage, imageFormat } from './image.js'
 import { coloured, pretty } from './json.js'
 import { date, hexDump, inAll, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
@@ -11,7 +11,7 @@ import { date, hexDump, inAll, inWords, keyText, legible, listed, look, plainTex
 // The tone, headline and advice for each error code.
 const failures = {
   'owner-offline': ['bad', 'This key is offline', 'Nothing was done. The data is not lost: the key is available again when enough of its owners are back.'],
-  unknown: ['warn', 'The outcome is not known', 'No reply arrived in time, so the write may or may not have been applied. It is safe to retry.'],
+  unknown: ['warn', 'The outcome is not known', 'No reply arrived in time, so the write may or may not have been applied. Get the key to find out.'],
   unreachable: ['bad', 'No node responds', 'The node that serves the web UI is disconnected from the bus.'],
   offline: ['bad', 'Not sent', 'Try again when the header shows “live”.'],
   'no-answer': ['bad', 'No answer', 'Nothing was changed. Try again.'],
@@ -44,8 +44,8 @@ export function failed(verb, err) {
   ]
 }
 
-// wrote describes the result of a put or a delete, with the answer of each node.
-export function wrote(verb, key, result) {
+// wrote describes the result of a put or a delete, with the answer of each node. expires is that of a stored value.
+export function wrote(verb, key, result, expires) {
   const nodes = listed(result.answers.filter(a => a.status === result.status).map(a => a.node))
   const sentence = {
     stored: [keyName(key), ` is stored on ${nodes}`],
@@ -54,14 +54,15 @@ export function wrote(verb, key, result) {
   }[result.status] ?? [`The ${verb} of `, keyName(key), `: ${result.status}`]
   return [
     headline(look(result.status, verb)[0], ...sentence),
-    el('ul', { class: 'chips' }, result.answers.map(a => writeChip(a, verb)),
-      result.version && el('li', { class: 'hint' }, `version ${result.version}`))]
+    el('p', { class: 'chips' }, result.answers.map(a => writeChip(a, verb))),
+    factsLine(expires && expiry(expires), result.version && `version ${result.version}`),
+  ]
 }
 
 // writeChip is the answerChip for a write. A silent node with a reason was too far away to wait for, and has not failed.
 function writeChip(answer, verb) {
   if (answer.status === 'silent' && answer.reason) {
-    return el('li', { class: 'chip calm' }, el('b', null, answer.node), el('span', null, answer.reason))
+    return el('span', { class: 'chip calm' }, el('b', null, answer.node), el('span', null, answer.reason))
   }
   return answerChip(answer, verb, answer.reason ?? answer.error)
 }
@@ -69,17 +70,33 @@ function writeChip(answer, verb) {
 // answerChip summarizes a node's answer to op, with an optional note.
 export function answerChip({ node, status, reason, error, detail }, op, note) {
   const [tone, mark] = look(status, op)
-  return el('li', { class: `chip ${tone} ${status}`, title: reason ?? error ?? detail },
+  return el('span', { class: `chip ${tone} ${status}`, title: reason ?? error ?? detail },
     el('span', { 'aria-hidden': true }, mark), el('b', null, node), el('span', { class: 'word' }, inWords(status)), note && el('span', null, note))
 }
 
-// got describes the result of a get. found is null if the key does not exist.
-export function got(key, found, copies) {
+// hasExpired reports whether a value that the user has seen is past its expiry time.
+export const hasExpired = seen => seen?.expires > 0 && seen.expires <= Date.now()
+
+const expiryText = at => (at > Date.now() ? `expires in ${span(at - Date.now())}, ${date(at)}` : `expired ${date(at)}`)
+const expiry = at => el('span', { 'data-expires': at }, expiryText(at))
+
+// refreshExpiries updates the time that remains, wherever it is shown.
+export function refreshExpiries() {
+  for (const element of document.querySelectorAll('[data-expires]')) setText(element, expiryText(Number(element.getAttribute('data-expires'))))
+}
+
+let downloadURL = '' // of the last value that was found; a link to the node could not carry the login
+
+// got describes the result of a get. found is null if the key does not exist. seen is the value that it had before.
+export function got(key, found, copies, seen) {
+  if (!found && hasExpired(seen)) return [headline('calm', keyName(key), ' has expired'), factsLine(expiry(seen.expires))]
   if (!found) {
     return [headline('calm', 'Nothing is stored under this key'), factsLine('If it was deleted, History lists its earlier values.')]
   }
   const facts = describe(found)
-  const download = el('a', { id: 'download', href: valueURL(key), download: keyText(key).split('/').findLast(Boolean) ?? 'value' }, 'Download')
+  URL.revokeObjectURL(downloadURL)
+  downloadURL = URL.createObjectURL(new Blob([found.value], { type: 'application/octet-stream' }))
+  const download = el('a', { id: 'download', href: downloadURL, download: keyText(key).split('/').findLast(Boolean) ?? 'value' }, 'Download')
   facts.append(el('span', { class: 'actions' }, el('a', { id: 'key-link', href: linkTo(key) }, 'Link'), download))
   return [headline('good', keyName(key), origin(found.node, copies)), facts]
 }
@@ -93,6 +110,21 @@ function origin(node, copies) {
 // staged describes what Put will do with an uploaded file. current is the value that it would replace, if any.
 export const staged = (name, key, current) => [headline(current ? 'warn' : 'calm', el('bdi', { class: 'key' }, legible(name)),
   ' is not stored yet. Put ', current ? 'replaces the value of ' : 'creates the key ', keyName(key))]
+
+// carried describes an editor that still holds the value of another key than the typed one.
+export const carried = source => [headline('calm', 'The editor holds the value of ', keyName(source)),
+  el('p', { class: 'advice' }, 'Get reads the key that you have typed. ', el('span', { class: 'writes' }, 'Put stores this value under it.'))]
+
+// malformed describes the mistake in the text of a collection. title names its type.
+export function malformed(title, text, { message, start, end }) {
+  const lines = text.slice(0, start).split('\n')
+  const [before, after] = [lines.at(-1), text.slice(end).split('\n', 1)[0]]
+  return [
+    headline('warn', `This is not a valid ${title}. Nothing was done`),
+    el('p', { class: 'advice' }, `Line ${lines.length}, column ${before.length + 1}: ${message}. Redis clients would get WRONGTYPE for this key.`),
+    el('pre', { class: 'value' }, legible(before.slice(-60)), el('mark', null, legible(text.slice(start, end).slice(0, 60)) || ' '), legible(after.slice(0, 60))),
+  ]
+}
 
 // recorded describes how complete a key's history is.
 export const recorded = (key, { revisions, more, since, silent = [] }) => [
@@ -148,18 +180,27 @@ const describe = ({ value: bytes, version, expires }, caption) => factsLine(
   plural(bytes.length, 'byte'),
   caption,
   version && whenWritten(version),
-  expires && `expires in ${span(expires - Date.now())}, ${date(+expires)}`)
+  expires && expiry(+expires))
 
 // conflict shows the user's value next to the one that another client has stored meanwhile. theirs is null if the key
-// was deleted. mine is null for a delete. acts is as for choices. unread means that the user had not opened the key.
-export function conflict(key, mine, theirs, acts, unread) {
+// is gone. mine is null for a delete. acts is as for choices. seen is the value that the user has read: null if there
+// was none, and undefined if the user had not opened the key.
+export function conflict(key, mine, theirs, acts, seen) {
   const side = (title, parts) => el('div', { role: 'group', 'aria-label': title }, el('h3', null, title), parts)
+  const texts = mine && theirs ? [theirs.value, mine].map(plainText) : []
+  const differ = texts.length && !texts.includes(null) && texts[0] !== texts[1]
   return [
-    unread ? headline('warn', keyName(key), ' already exists. Nothing was done')
-      : headline('warn', 'Another client has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you read it. Nothing was done'),
+    headline('warn', ...conflictCause(key, theirs, seen), '. Nothing was done'),
+    differ ? el('div', { class: 'difference', role: 'region', 'aria-label': 'Difference', tabindex: 0 }, el('p', { class: 'hint' }, '− theirs, + yours'), textDiff(...texts)) : '',
     el('div', { class: 'versus' },
       mine && side('Yours', value({ value: mine }, 'Your value')),
-      side('Theirs', theirs ? value(theirs, 'Their value') : [el('p', { class: 'quiet' }, 'Nothing is stored.')])),
+      theirs && side('Theirs', value(theirs, 'Their value'))),
     choices(acts),
   ]
+}
+
+function conflictCause(key, theirs, seen) {
+  if (seen === undefined && theirs) return [keyName(key), ' already exists']
+  if (!theirs && hasExpired(seen)) return [keyName(key), ' has expired since you read it']
+  return ['Another client has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you read it']
 }

@@ -1,10 +1,10 @@
 // The dialog that previews and confirms a restore. The node holds the previewed plan, and writes nothing else.
 
 import * as api from './api.js'
+import { textDiff } from './diff.js'
 import { byId, el, keyName, setText } from './dom.js'
 import { headline } from './outcome.js'
 import { actionOf, historyFailure, partsOf, subject } from './recent.js'
-import { textDiff } from './revisions.js'
 import { date, fromBase64, keyOf, legible, listed, number, plainText, plural, span, toBase64 } from './words.js'
 
 const DEFAULT_AGE = 600_000 // milliseconds, for a folder without recent changes

@@ -1,8 +1,7 @@
 // A key's history: its versions, and the difference between any two.
 
-import { diff } from './diff.js'
+import { textDiff } from './diff.js'
 import { button, el } from './dom.js'
-import { pretty } from './json.js'
 import { value } from './outcome.js'
 import { bytes, date, plainText, sameBytes, shownLogin } from './words.js'
 
@@ -53,10 +52,4 @@ function compare(base, chosen) {
   const texts = [base, chosen].map(r => plainText(r.value))
   if (texts.includes(null)) return [chosen, base].flatMap(r => [el('p', { class: 'hint' }, when(r)), ...show(r)])
   return [textDiff(...texts)]
-}
-
-// textDiff compares two texts. It formats JSON first, unless that would hide the difference.
-export function textDiff(...texts) {
-  const [before, after] = texts.map(text => pretty(text) ?? text)
-  return before === after ? diff(...texts) : diff(before, after)
 }

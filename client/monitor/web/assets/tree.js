@@ -1,7 +1,6 @@
 // The keys as a tree by "/" and ":". Each level is fetched when it is opened, a page at a time.
 
 import { linkTo } from './address.js'
-import * as api from './api.js'
 import { el, setText } from './dom.js'
 import { PAGE, children } from './listing.js'
 import { bytes, date, keyOf, keyText, listed, toHex } from './words.js'
@@ -16,7 +15,8 @@ export class Level {
   error // of the last load
   #source
   #after = new Uint8Array()
-  #turn = 0
+  #wanted = PAGE // rows
+  #loading = Promise.resolve() // the last load; they run one at a time
   #closed = false
   #moreRow
 
@@ -27,32 +27,53 @@ export class Level {
     this.prefix = prefix
     this.depth = depth
     const button = el('button', { type: 'button', class: 'key', tabindex: -1 }, 'Show more')
-    button.addEventListener('click', () => this.load(true))
+    button.addEventListener('click', () => {
+      this.#wanted = this.rows.size + PAGE
+      this.load()
+    })
     this.#moreRow = el('li', { class: 'more' }, this.#indented(el('div', { class: 'row' }, button)))
   }
 
-  // load fetches the first page again, or appends the next one.
-  async load(next = false) {
-    const mine = ++this.#turn
-    const current = () => mine === this.#turn && !this.#closed
-    this.error = undefined
-    const wanted = PAGE + (next ? this.rows.size : 0)
-    try {
+  // load appends pages until the level has as many rows as the user wants.
+  load() {
+    return this.#fetch(async () => {
       do {
-        const page = await this.#source(next ? this.#after : new Uint8Array())
-        if (!current()) return
-        const found = page.keys.length + (next ? this.rows.size : 0)
-        this.searching = Boolean(page.after) && found < wanted
-        this.#draw(page, next)
-        next = true
-      } while (this.searching)
-    } catch (err) {
-      if (!(err instanceof api.Failure)) throw err
-      if (!current()) return
-      this.searching = false
-      this.error = err
-      this.tree.failed(err, this)
-    }
+        const page = await this.#source(this.#after)
+        this.searching = isShort(page, this.rows.size + page.keys.length, this.#wanted)
+        this.#draw([page], { append: true })
+      } while (this.searching && !this.#closed)
+    })
+  }
+
+  // refresh fetches the rows of this level and the open ones below it again.
+  async refresh() {
+    await this.#fetch(async () => {
+      const pages = []
+      let after = new Uint8Array(), found = 0
+      do {
+        const page = await this.#source(after)
+        pages.push(page)
+        after = endOf(page) ?? after
+        found += entriesOf(page).length
+      } while (pages.at(-1).more && found < this.#wanted && !this.#closed)
+      this.#draw(pages, { append: false })
+    })
+
+    for (const { level } of this.rows.values()) await level?.refresh()
+  }
+
+  // fetch runs work after the earlier loads, and reports its failure.
+  #fetch(work) {
+    this.#loading = this.#loading.then(async () => {
+      try {
+        if (!this.#closed) await work()
+      } catch (err) {
+        this.searching = false
+        this.error = err
+        if (!this.#closed) this.tree.failed(err, this)
+      }
+    })
+    return this.#loading
   }
 
   // close discards responses that are still in flight.
@@ -60,14 +81,17 @@ export class Level {
     for (const level of this.levels()) level.#closed = true
   }
 
+  // clear removes the rows, which may no longer be true.
+  clear() {
+    for (const row of this.rows.values()) row.level?.close()
+    this.rows = new Map()
+    this.#after = new Uint8Array()
+    this.list.replaceChildren()
+  }
+
   // levels returns this level and the open ones below it.
   levels() {
     return [this, ...[...this.rows.values()].flatMap(row => row.level?.levels() ?? [])]
-  }
-
-  // refresh reloads the open levels, except those where the user has gone past the first page.
-  async refresh() {
-    for (const level of this.levels()) if (level.rows.size <= PAGE) await level.load()
   }
 
   // sync applies tree.opened and tree.selected.
@@ -75,35 +99,46 @@ export class Level {
     for (const level of this.levels()) for (const row of level.rows.values()) row.sync()
   }
 
-  #draw({ keys, prefixes = [], more, silent = [], after }, next) {
-    const entries = [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
-      .map(entry => ({ ...entry, id: toHex(keyOf(entry)) })).sort((a, b) => (a.id < b.id ? -1 : 1))
+  #draw(pages, { append }) {
+    if (this.#closed) return
 
-// Reuse the rows that remain, so that their open levels stay.
+    // Reuse the rows that remain, so that their open levels stay.
     const before = this.rows
-    this.rows = new Map(next ? before : [])
-    for (const entry of entries) {
+    this.rows = new Map(append ? before : [])
+    for (const entry of pages.flatMap(entriesOf)) {
       const row = before.get(entry.id) ?? (entry.subtree ? this.#subtreeRow(entry) : this.#keyRow(entry))
       row.update?.(entry)
       row.sync()
       this.rows.set(entry.id, row)
     }
-
-    if (after) this.#after = after
-    else if (entries.length) this.#after = keyOf(entries.at(-1))
     for (const [id, row] of before) if (!this.rows.has(id)) row.level?.close()
-    this.more = more
-    this.silent = next ? [...this.silent, ...silent] : silent
 
-// Replace the elements only if they differ, and then restore the focus.
-    const items = [...[...this.rows.values()].map(row => row.li), ...(more && !this.searching ? [this.#moreRow] : [])]
-    if (items.length !== this.list.children.length || items.some((li, i) => li !== this.list.children[i])) {
-      const focused = this.list.querySelector(':focus')
-      this.list.replaceChildren(...items)
-      if (this.#moreRow.contains(focused)) (items[before.size] ?? items.at(-1))?.querySelector('a, button').focus()
-      else focused?.focus({ preventScroll: true })
-    }
+    this.#after = pages.map(endOf).findLast(Boolean) ?? (append ? this.#after : new Uint8Array())
+    this.more = pages.at(-1).more
+    this.silent = [...append ? this.silent : [], ...pages.flatMap(page => page.silent ?? [])]
+    this.error = undefined
+    this.#show([...[...this.rows.values()].map(row => row.li), ...this.more && !this.searching ? [this.#moreRow] : []], append)
     this.tree.drawn()
+  }
+
+  // show makes items the children of the list. It leaves alone those that stay, so that they keep their place on the
+  // screen and the focus. From one that goes, the focus moves to the item in its position.
+  #show(items, append) {
+    const shown = [...this.list.children]
+    const position = shown.findIndex(li => li.contains(document.activeElement))
+    const staying = new Set(items)
+    for (const li of shown) if (!staying.has(li)) li.remove()
+
+    let next = this.list.firstElementChild
+    for (const li of items) {
+      if (li === next) next = li.nextElementSibling
+      else this.list.insertBefore(li, next)
+    }
+
+    const hasAskedForMore = append && shown[position] === this.#moreRow
+    if (position >= 0 && (hasAskedForMore || !staying.has(shown[position]))) {
+      (items[position] ?? items.at(-1))?.querySelector('a, button').focus({ preventScroll: !hasAskedForMore })
+    }
   }
 
   #name(key) {
@@ -133,14 +168,14 @@ export class Level {
     const prefix = keyOf(entry)
     const button = this.#indented(el('button', { type: 'button', class: 'key row subtree', tabindex: -1 }, this.#name(prefix)))
     const label = `Restore ${keyText(prefix)}`
-    const restore = el('button', { type: 'button', class: 'folder-action', tabindex: -1, 'aria-label': label }, 'Restore…')
+    const restore = el('button', { type: 'button', class: 'folder-action restores', tabindex: -1, 'aria-label': label }, 'Restore…')
     restore.addEventListener('click', () => tree.restore(prefix))
     const row = { li: el('li', { class: 'folder' }, button) }
     row.sync = () => {
       const open = tree.opened.has(entry.id)
       button.setAttribute('aria-expanded', open)
       if (open && !row.level) {
-        if (!tree.scope.length) button.after(restore)
+        button.after(restore)
         row.level = new Level(tree, row.li.appendChild(el('ol')), prefix, this.depth + 1)
         row.level.load()
       } else if (!open && row.level) {
@@ -160,3 +195,18 @@ export class Level {
     return row
   }
 }
+
+// entriesOf returns the keys and subtrees of a page in their order.
+function entriesOf({ keys, prefixes = [] }) {
+  return [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
+    .map(entry => ({ ...entry, id: toHex(keyOf(entry)) })).sort((a, b) => (a.id < b.id ? -1 : 1))
+}
+
+// endOf returns the key after which the next page begins, if page shows that.
+function endOf(page) {
+  const last = entriesOf(page).at(-1)
+  return page.after ?? (last && keyOf(last))
+}
+
+// isShort reports whether a search has stopped before it has found the rows that are wanted.
+const isShort = (page, found, wanted) => Boolean(page.after) && found < wanted

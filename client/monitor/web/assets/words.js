@@ -56,17 +56,23 @@ export const system = os => ({ linux: 'Linux', darwin: 'macOS', android: 'Androi
 const hashes = { md5: 'MD5', sha1: 'SHA-1', sha256: 'SHA-256', sha512: 'SHA-512', xxh3: 'XXH3' }
 export const hashName = hash => hashes[hash] ?? hash
 
+// parseRule returns {hash, modulus, from, to} or {prefix}. For any other rule it returns {}.
+export function parseRule(rule) {
+  const [, hash, modulus, from, to = from] = rule.match(/^(\w+) % (\d+) (?:==|in) (\d+)(?:\.\.(\d+))?$/) ?? []
+  if (hash) return { hash, modulus: +modulus, from: +from, to: +to }
+  return { prefix: rule.match(/^prefix "(.*)"$/)?.[1] }
+}
+
 // ruleInWords describes the keys that a rule claims.
 export function ruleInWords(rule) {
-  const residue = rule.match(/^(\w+) % (\d+) (?:==|in) (\d+)(?:\.\.(\d+))?$/)
-  if (residue) return `keys whose ${residueInWords(hashName(residue[1]), +residue[2], +residue[3], residue[4])}`
-  const prefix = rule.match(/^prefix "(.*)"$/)
-  if (prefix) return `keys that begin with ${prefix[1]}`
+  const { hash, modulus, from, to, prefix } = parseRule(rule)
+  if (hash) return `keys whose ${residueInWords(hashName(hash), modulus, from, to)}`
+  if (prefix !== undefined) return `keys that begin with ${prefix}`
   return rule.startsWith('otherwise') ? 'keys that no other node claims' : `keys that match ${rule}`
 }
 
 function residueInWords(name, modulus, from, to) {
-  if (to !== undefined) return `${name} modulo ${modulus} is ${from} to ${to}`
+  if (to > from) return `${name} modulo ${modulus} is ${from} to ${to}`
   if (modulus === 2) return `${name} is ${from === 0 ? 'even' : 'odd'}`
   if (from === 0) return `${name} is divisible by ${modulus}`
   return `${name} leaves ${from} when divided by ${modulus}`
