@@ -34,8 +34,8 @@ func (n *Node) watchBusClosed(ctx context.Context) {
 	select {
 	case <-ctx.Done():
 	case err := <-n.busClosed:
-		hasStopped := errors.Is(n.store.Ready(), events.ErrStopped) || n.store.Err() != nil
-		if !hasStopped && !n.store.IsDamaged() {
+		hasStopped := errors.Is(n.journal.Ready(), events.ErrStopped) || n.journal.Err() != nil
+		if !hasStopped && !n.journal.IsDamaged() {
 			n.fail(err)
 			return
 		}

@@ -12,20 +12,20 @@ import (
 // describe adds to the node's info what only the server knows, such as the free space and the state of the users file.
 func (n *Node) describe(info *events.Info) {
 	// A node whose journal is a JetStream stream has no disk to report on.
-	if n.stream == nil {
+	if !n.journal.inStream() {
 		u := disk.Measure(n.config.DataFolder(n.self))
 		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
-		info.WasFull = n.store.WasFull()
-		info.SetAside = n.remainingSetAside()
+		info.WasFull = n.journal.WasFull()
+		info.SetAside = n.journal.remainingSetAside()
 	}
 
 	age, _ := retention(n.settings, n.config)
-	info.History = n.store.HistoryStatus()
+	info.History = n.journal.HistoryStatus()
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
 	info.History.MaxBytes = historySize(n.settings, n.config)
 
-	info.Damaged = n.store.IsDamaged()
-	info.Unwritable = n.store.IsUnwritable()
+	info.Damaged = n.journal.IsDamaged()
+	info.Unwritable = n.journal.IsUnwritable()
 	info.RedisError = n.redisError()
 	info.Refusals = n.refusals.Counts()
 	info.Revoked = n.settings.RevokedNodes()
@@ -43,11 +43,11 @@ func (n *Node) describe(info *events.Info) {
 func (n *Node) handleProbe([]byte) ([]byte, error) {
 	view := n.node.Members().View()
 	maps := append([]*placement.Map{view.Map}, view.EarlierInUse()...)
-	n.store.Probe(mayHaveLastCopy(n.self.Name, n.node.Info().Down, maps))
+	n.journal.Probe(mayHaveLastCopy(n.self.Name, n.node.Info().Down, maps))
 
 	info := n.node.Info()
 	select {
-	case <-n.store.Failed():
+	case <-n.journal.Failed():
 		info.Unavailable = true // it is about to exit
 	default:
 	}

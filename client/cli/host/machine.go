@@ -102,12 +102,12 @@ func (n *Node) recordRun() {
 	n.changeRecord(func(m *configs.Machine) {
 		m.OwnAddress = n.settingsFile.ownAddress
 		m.Redis = n.o.Redis
-		if n.stream != nil {
+		if n.journal.inStream() {
 			m.Data = ""
 			m.Previous = ""
 		}
 	})
-	if n.stream != nil {
+	if n.journal.inStream() {
 		return
 	}
 
@@ -120,7 +120,7 @@ func (n *Node) recordRun() {
 // recordDataDir notes the node's data directory in the record of the machine. Until the node serves from that
 // directory, the record keeps the last one, so that the node returns there.
 func (n *Node) recordDataDir() {
-	if n.stream != nil {
+	if n.journal.inStream() {
 		return
 	}
 
@@ -168,7 +168,7 @@ func (n *Node) recordMaps() {
 
 // recordFirstKey waits until the node has stored a record or stops, and then updates the record of the machine.
 func (n *Node) recordFirstKey(ctx context.Context) {
-	for n.store.Newest().IsZero() && sleep.For(ctx, n.node.UntilHeartbeat()) == nil {
+	for n.journal.Newest().IsZero() && sleep.For(ctx, n.node.UntilHeartbeat()) == nil {
 	}
 	n.changeRecord(func(*configs.Machine) {})
 }
@@ -180,7 +180,7 @@ func (n *Node) changeRecord(change func(*configs.Machine)) {
 	defer n.recordMu.Unlock()
 
 	m := n.config.Machine(n.self.Name)
-	m.NeverHeldKeys = !lastRun(m).HeldKeys && n.store.Newest().IsZero()
+	m.NeverHeldKeys = !lastRun(m).HeldKeys && n.journal.Newest().IsZero()
 	change(&m)
 
 	unstarted := ""

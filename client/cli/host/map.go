@@ -29,12 +29,12 @@ func (n *Node) startingMap() (*placement.Map, error) {
 func (n *Node) loadMaps(file *placement.Map, recorded []*placement.Map) (m *placement.Map, earlier []*placement.Map,
 	err error) {
 	if len(recorded) > 0 && n.lacksMap(file, recorded[0]) {
-		if err := n.store.SetMaps(recorded[0].ID(), clustersOf(recorded)); err != nil {
+		if err := n.journal.SetMaps(recorded[0].ID(), clustersOf(recorded)); err != nil {
 			return nil, nil, fmt.Errorf("store the cluster map of %s: %w", n.self.Name, err)
 		}
 	}
 
-	known, err := placement.ParseAll(n.store.Maps())
+	known, err := placement.ParseAll(n.journal.Maps())
 	switch {
 	case err != nil:
 		return nil, nil, fmt.Errorf("cluster map in the data directory of %s: %w", n.self.Name, err)
@@ -78,7 +78,7 @@ func editedRulesAdvice(c *configs.Config) string {
 
 // lacksMap reports whether the store is new, and should start under the recorded map instead of that of the file.
 func (n *Node) lacksMap(file, recorded *placement.Map) bool {
-	if !n.store.IsNew() {
+	if !n.journal.IsNew() {
 		return false
 	}
 
@@ -86,7 +86,7 @@ func (n *Node) lacksMap(file, recorded *placement.Map) bool {
 	isNewNode := recorded.Index(n.self.Name) < 0
 	changesMembers := recorded.ID() != file.ID() && store.SameExceptMembers(recorded.Cluster(), file.Cluster())
 	waits := recorded.Epoch() == file.Epoch() && (isNewNode || changesMembers)
-	if stored := n.store.Maps(); len(stored) > 0 {
+	if stored := n.journal.Maps(); len(stored) > 0 {
 		return recorded.Epoch() > stored[0].Epoch || (waits && stored[0].Epoch == file.Epoch())
 	}
 	return recorded.Epoch() > file.Epoch() || recorded.ID() == file.ID() || waits
@@ -101,7 +101,7 @@ func clustersOf(maps []*placement.Map) (all []events.Cluster) {
 
 // watchMap logs when the node adopts a newer cluster map.
 func (n *Node) watchMap(ctx context.Context) {
-	for epoch := n.initialMap.Epoch(); ; {
+	for epoch := n.meeting.initialMap.Epoch(); ; {
 		changed := n.node.MapChanged() // before reading the map, so that no change is missed
 		if now := n.Info(); now.Map.Epoch > epoch {
 			epoch = now.Map.Epoch

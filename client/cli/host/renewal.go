@@ -35,18 +35,18 @@ func (n *Node) openCertificates(dir string) (err error) {
 	revoker := &renewal.Revoker{
 		Files:      n.certs,
 		Settings:   n.settings,
-		Listens:    n.book.listens,
+		Listens:    n.book.Listens,
 		Disconnect: n.disconnectRevoked,
 	}
 	revoker.Load()
 
 	n.renewer = n.newRenewer(dir)
-	n.background = append(n.background, n.renewer.Run, revoker.Run)
+	n.addWatchers(n.certificate.watch, n.renewer.Run, revoker.Run)
 
 	// A verb is a named management request that the node answers.
 	n.verbs.handle(renewal.Verb, n.renewer.Handle)
 	n.verbs.handle(settings.VerbRequestRenewal, func([]byte) ([]byte, error) {
-		return n.certs.RequestRenewal(n.book.ownHosts())
+		return n.certs.RequestRenewal(n.book.OwnHosts())
 	})
 	n.verbs.handle(settings.VerbInstallCertificate, func(text []byte) ([]byte, error) {
 		if err := n.renewer.Install(text); err != nil {
@@ -60,20 +60,20 @@ func (n *Node) openCertificates(dir string) (err error) {
 // newRenewer returns the watcher that renews the node's certificate. See [renewal.Renewer] for the callbacks.
 func (n *Node) newRenewer(dir string) *renewal.Renewer {
 	return &renewal.Renewer{Name: n.self.Name, Dir: dir, Files: n.certs, Logger: n.log, Now: n.o.Now,
-		Check: n.certificate.check, Hosts: n.book.ownHosts, Timeout: n.timeout, Send: n.verbs.send,
-		Addrs:          func(peer string) []string { return n.book.tcpAddrs(peer, n.node.Members().Addresses(peer).TCP) },
+		Check: n.certificate.check, Hosts: n.book.OwnHosts, Timeout: n.timeout, Send: n.verbs.send,
+		Addrs:          func(peer string) []string { return n.book.TCPAddrs(peer, n.node.Members().Addresses(peer).TCP) },
 		UntilPoll:      n.untilPoll,
-		CanStore:       func() bool { return n.stream == nil && n.directoryInPlace() },
+		CanStore:       func() bool { return n.journal.isInPlace() },
 		Members:        func() []string { return withRejoinable(n.node.Members().View().Names(), n.settings) },
 		Replaced:       func() { n.fail(ErrCAReplaced) },
 		Deposited:      n.settings.Deposited,
 		CertifiedHosts: func(name string) ([]string, error) { return setup.CertifiedHosts(n.config, name) },
 		Known: func(name string) bool { // with a journal in a stream, the settings may have been lost
-			return n.settings.Get(settings.NodePrefix+name, new(settings.Node)) || n.stream != nil
+			return n.settings.Get(settings.NodePrefix+name, new(settings.Node)) || n.journal.inStream()
 		},
 		Signers: func() []string {
 			return slices.DeleteFunc(n.node.Members().Signers(), func(name string) bool {
-				return !n.node.Members().Up(name, n.node.Clock.Now()) || !n.book.listens(name)
+				return !n.node.Members().Up(name, n.node.Clock.Now()) || !n.book.Listens(name)
 			})
 		}}
 }

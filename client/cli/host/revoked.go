@@ -16,10 +16,10 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 	}
 
 	// Peers reject the handshake of a revoked key without a reason, so the node has to query them.
-	standing := &renewal.Standing{Name: n.self.Name, Files: n.certs, Peers: n.book.listeningPeers, Logger: n.log}
+	standing := &renewal.Standing{Name: n.self.Name, Files: n.certs, Peers: n.book.ListeningPeers, Logger: n.log}
 	inContact := func(peer string) bool {
 		if n.self.Leaf && n.broker != nil { // a leaf receives heartbeats too rarely to judge by them
-			return n.isOnBus(peer)
+			return n.meeting.isOnBus(peer)
 		}
 		return n.node.Members().Up(peer, n.node.Clock.Now())
 	}
@@ -32,7 +32,7 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 		return nil, nil
 	})
 
-	n.background = append(n.background, func(ctx context.Context) {
+	n.addWatchers(func(ctx context.Context) {
 		if err := standing.Watch(ctx, inContact, n.node.UntilHeartbeat); err != nil {
 			n.fail(err)
 		}

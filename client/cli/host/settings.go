@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"os"
 	"reflect"
-	"slices"
 	"sync"
 	"time"
 
@@ -67,10 +66,11 @@ func (n *Node) loadSettings() (err error) {
 	}
 
 	n.replicator = settings.NewReplicator(settings.ReplicatorOptions{
-		Store: n.settings, Peers: n.peerNames, Send: n.verbs.send, Logger: n.log,
+		Store: n.settings, Peers: func() []string { return n.node.PeerNames() }, Send: n.verbs.send, Logger: n.log,
 		Down:  func() []string { return n.node.Members().Down(n.node.Clock.Now()) },
 		Apply: func() { _ = n.settleSettings() }, // watchSettings reports and retries a failure to save
 	}, n.verbs.handle)
+	n.addWatchers(n.watchSettings, n.syncSettings)
 	return nil
 }
 
@@ -83,7 +83,7 @@ func (n *Node) settleSettings() error {
 
 	n.applyUsers()
 	if age, stated := retention(n.settings, n.config); stated { // an absent setting must not delete history
-		n.store.KeepHistory(age, historySize(n.settings, n.config))
+		n.journal.KeepHistory(age, historySize(n.settings, n.config))
 	}
 
 	file.backUp(n.config, n.self.Name, n.settings, n.log)
@@ -93,7 +93,7 @@ func (n *Node) settleSettings() error {
 		Members:    n.node.Members().View().Names(),
 		OwnAddress: file.ownAddress,
 		Node:       n.self.Name,
-		Maps:       n.store.Maps(),
+		Maps:       n.journal.Maps(),
 	}
 	if m := n.node.Map(); len(state.Maps) == 0 && m.Epoch() > n.config.Epoch {
 		state.Adopted = new(m.Cluster())
@@ -102,12 +102,12 @@ func (n *Node) settleSettings() error {
 		return nil
 	}
 	// If the data directory was removed or replaced, do not save: the path no longer leads to this node's open store.
-	if n.stream == nil && !n.directoryInPlace() {
+	if !n.journal.inStream() && !n.journal.isInPlace() {
 		return nil
 	}
 
-	if n.stream != nil {
-		if err := saveToJournal(n.store, state.Saved); err != nil {
+	if n.journal.inStream() {
+		if err := saveToJournal(n.journal.Journal, state.Saved); err != nil {
 			return err
 		}
 	} else if err := state.Save(n.config.DataFolder(n.self)); err != nil {
@@ -124,7 +124,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 		changed := n.settings.Changed()
 		mapChanged := n.node.MapChanged()
 		// The store keeps earlier maps for as long as a change of the map is moving keys.
-		moving := len(n.store.Maps()) > 1
+		moving := len(n.journal.Maps()) > 1
 		n.recordMaps()
 		err := n.settleSettings()
 		if err != nil && !failing {
@@ -160,18 +160,12 @@ func (n *Node) watchSettings(ctx context.Context) {
 // logins, and keeps the settings equal to those of the peers.
 func (n *Node) syncSettings(ctx context.Context) {
 	if n.users != nil {
-		n.replicator.Fetch(ctx, func() bool { return n.checkPeersMet() == nil })
+		n.replicator.Fetch(ctx, func() bool { return n.meeting.checkPeersMet() == nil })
 		n.usersFile.importChanges()
 		_ = n.settleSettings() // also if the file is ignored
 		n.users.Admit()
 	}
 	n.replicator.Run(ctx)
-}
-
-// peerNames returns the other members, including those that are leaving.
-func (n *Node) peerNames() []string {
-	return slices.DeleteFunc(slices.Clone(n.node.Members().View().Names()),
-		func(name string) bool { return name == n.self.Name })
 }
 
 // loadFromJournal loads what saveToJournal has saved, if anything, and then opens the users file. users may be nil.

@@ -59,7 +59,7 @@ func (n *Node) request(ctx context.Context, node string, op events.Op, reqs []ev
 	done := make(chan outcome, 1)
 	if node == n.self.Name {
 		n.proposer.DoUnbounded(op, reqs, nil, func(answers []events.Answer) { done <- outcome{answers, nil} })
-	} else if err := n.awaitPath(ctx, node); err != nil {
+	} else if err := n.meeting.awaitPath(ctx, node, n.peer(node)); err != nil {
 		return nil, err
 	} else {
 		n.peer(node).Send(op, reqs, func(answers []events.Answer, err error) { done <- outcome{answers, err} })

@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"context"
@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"dht/configs"
 	"dht/events"
 	"dht/events/util/sleep"
 	"dht/nodes/replica"
@@ -20,7 +19,7 @@ import (
 // The supervisor has two tasks. [routeSupervisor.watch] tells the member table at once when a peer is lost or back,
 // which heartbeats would show only later. [routeSupervisor.redial] restores routes sooner than the server would.
 type routeSupervisor struct {
-	self   configs.Node
+	isLeaf bool
 	node   *replica.Node
 	log    *slog.Logger
 	broker interface {
@@ -49,7 +48,7 @@ const maxRedials = 8
 // The server signals shortly before its routes change. So each signal is followed by two checks of the routes: one
 // after 100 ms, and one a second after that.
 func (s *routeSupervisor) watch(ctx context.Context) {
-	joined := peersOf(s.broker.Joined()) // at the last check of the routes
+	joined := PeersOf(s.broker.Joined()) // at the last check of the routes
 
 	var delays []time.Duration             // of the checks that are still to be scheduled
 	checkTimer := time.NewTimer(time.Hour) // an arbitrary long time, until the first signal
@@ -59,7 +58,7 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 	// absent peers only if it has a hub, and that is stable.
 	var absent []string
 	checkPeers := func(routesStable bool) {
-		if !s.self.Leaf || (len(joined) > 0 && routesStable) {
+		if !s.isLeaf || (len(joined) > 0 && routesStable) {
 			absent = s.markAbsent(absent)
 		}
 	}
@@ -71,7 +70,7 @@ func (s *routeSupervisor) watch(ctx context.Context) {
 		case <-s.broker.News():
 			delays = []time.Duration{100 * time.Millisecond, time.Second}
 		case <-checkTimer.C:
-			current := peersOf(s.broker.Joined())
+			current := PeersOf(s.broker.Joined())
 			s.handleRouteChanges(joined, current)
 			checkPeers(maps.Equal(joined, current))
 			joined = current
@@ -107,7 +106,7 @@ func (s *routeSupervisor) markAbsent(before []string) (absent []string) {
 	table := s.node.Members()
 	now := s.node.Clock.Now()
 	peers := table.Leaves()
-	if s.self.Leaf {
+	if s.isLeaf {
 		peers = slices.DeleteFunc(table.View().Names(), func(name string) bool { return !table.HeardOnBus(name) })
 	}
 
@@ -125,15 +124,6 @@ func (s *routeSupervisor) markAbsent(before []string) (absent []string) {
 	return absent
 }
 
-// peersOf returns the set of nodes that run the named NATS servers.
-func peersOf(servers []string) map[string]bool {
-	peers := map[string]bool{}
-	for _, server := range servers {
-		peers[nodeOf(server)] = true
-	}
-	return peers
-}
-
 // handleRouteChanges logs the routes that were lost or added, and probes those peers.
 func (s *routeSupervisor) handleRouteChanges(before, current map[string]bool) {
 	for peer := range before {
@@ -149,7 +139,7 @@ func (s *routeSupervisor) handleRouteChanges(before, current map[string]bool) {
 	for peer := range current {
 		if !before[peer] {
 			s.log.Info("the route to a peer is up", "peer", peer)
-			if !s.self.Leaf {
+			if !s.isLeaf {
 				s.bus.Probe(peer)
 				continue
 			}
@@ -174,12 +164,12 @@ func (s *routeSupervisor) redial(ctx context.Context) {
 		// Consider only the peers from which no heartbeat has arrived on the bus for two intervals.
 		for _, name := range s.node.Members().WithoutHeartbeat(s.node.Clock.Now().Add(-2 * events.BeatEvery)) {
 			route := s.route(name)
-			if name < s.self.Name || route == "" || !s.answersOverTCP(name) {
+			if name < s.node.Name || route == "" || !s.answersOverTCP(name) {
 				continue
 			}
 			// Query the server only if needed.
 			if joined == nil {
-				joined = peersOf(s.broker.Joined())
+				joined = PeersOf(s.broker.Joined())
 			}
 			if joined[name] {
 				continue
@@ -204,15 +194,4 @@ func (s *routeSupervisor) redial(ctx context.Context) {
 // of four: 2, 8, 32 and so on, which are the odd powers of two.
 func isRedialDue(heartbeats int) bool {
 	return bits.OnesCount(uint(heartbeats)) == 1 && bits.TrailingZeros(uint(heartbeats))%2 == 1
-}
-
-// routeAddrs returns the addresses that a node's NATS server dials. They include its own advertised address, to detect
-// another process that runs as this node. A server that dials itself notices and stops trying.
-func routeAddrs(c *configs.Config, self configs.Node) (list []string) {
-	for _, other := range c.Nodes {
-		if route := other.Reached().Route; route != "" && (other.Name != self.Name || self.Advertise != "") {
-			list = append(list, route)
-		}
-	}
-	return list
 }

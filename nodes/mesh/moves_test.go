@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"fmt"
@@ -22,7 +22,7 @@ func TestRouteFollower(t *testing.T) {
 		{"b moves back", "x", false, "[probe routes forget y x]"},
 	} {
 		if b.calls, b.joined = nil, nil; step.joined {
-			b.joined = []string{serverName("b")}
+			b.joined = []string{ServerName("b")}
 		}
 		err := f.step(map[string][]string{"a": {"own"}, "b": strings.Fields(step.routes)})
 		if got := fmt.Sprint(b.calls); got != step.want || err != nil {
@@ -32,7 +32,7 @@ func TestRouteFollower(t *testing.T) {
 }
 
 func TestHubSupervisor_FollowsHubs(t *testing.T) {
-	b := &recordingBroker{joined: []string{serverName("b")}}
+	b := &recordingBroker{joined: []string{ServerName("b")}}
 	s := &hubSupervisor{broker: b, dialed: []string{"old"}, hubs: func() []string { return []string{"old", "new"} }}
 	if s.updateHubs(); b.calls != nil {
 		t.Errorf("a connected leaf was disturbed: %v", b.calls)

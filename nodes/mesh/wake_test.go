@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"context"
@@ -73,7 +73,7 @@ func TestWakeSupervisor(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := &recordingBroker{}
 			if tt.joined {
-				b.joined = []string{serverName("b")}
+				b.joined = []string{ServerName("b")}
 			}
 			node := lonelyNode(t, events.LeafInterval)
 			hear := func() { node.Members().RecordInfo(events.Info{Node: "b"}, events.PathNATS, time.Now()) }
@@ -121,7 +121,7 @@ func TestHubSupervisor_ChecksEarly(t *testing.T) {
 		"the peer cannot say":     {"", events.ErrBadRequest, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			b := &recordingBroker{joined: []string{serverName("b")}}
+			b := &recordingBroker{joined: []string{ServerName("b")}}
 			late := make(chan struct{}, 1)
 			var asked []string
 			s := &hubSupervisor{
@@ -180,7 +180,7 @@ func TestHubSupervisor_DialsAfterAWake(t *testing.T) {
 // A check that spans a wake must not drop the new connection. The next one may.
 func TestHubSupervisor_SparesTheConnectionOfAWake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &recordingBroker{joined: []string{serverName("b")}}
+		b := &recordingBroker{joined: []string{ServerName("b")}}
 		s := &hubSupervisor{
 			node:      lonelyNode(t, events.LeafInterval),
 			log:       slog.New(slog.DiscardHandler),
@@ -202,9 +202,9 @@ func TestHubSupervisor_SparesTheConnectionOfAWake(t *testing.T) {
 }
 
 // The heartbeat from before an early check must not count for it.
-func TestNode_HeardWithin(t *testing.T) {
+func TestWitness_HeardWithin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &Node{node: lonelyNode(t, 0)}
+		n := witness{lonelyNode(t, 0)}
 		n.node.HandleHeartbeat(events.Beat{Node: "b", Map: n.node.Map().ID()}, events.PathNATS)
 		time.Sleep(4 * time.Second)
 

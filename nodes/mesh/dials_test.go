@@ -1,14 +1,11 @@
-package host
+package mesh
 
 import (
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"strings"
 	"testing"
 	"time"
-
-	"dht/configs"
 )
 
 // TestDials checks that when two nodes dial each other at the same time, the same one always refuses.
@@ -41,16 +38,6 @@ func TestDials(t *testing.T) {
 		if err := accepting.VerifyConnection(certified(test.other)); (err != nil) != test.refuses {
 			t.Errorf("%s dialed %s %v ago, and its check of the reverse dial returned %v",
 				test.self, test.other, test.dialed, err)
-		}
-	}
-}
-
-func TestRoutes(t *testing.T) {
-	c := &configs.Config{Nodes: []configs.Node{{Name: "a", Route: "0.0.0.0:1", Advertise: "a.lan"},
-		{Name: "b", Route: "127.0.0.1:2"}, {Name: "phone", Leaf: true}}}
-	for i, want := range []string{"a.lan:1 127.0.0.1:2", "a.lan:1"} {
-		if got := strings.Join(routeAddrs(c, c.Nodes[i]), " "); got != want {
-			t.Errorf("%s dials %s, want %s", c.Nodes[i].Name, got, want)
 		}
 	}
 }

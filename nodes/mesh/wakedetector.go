@@ -1,11 +1,10 @@
-package host
+package mesh
 
 import (
 	"net"
 	"net/netip"
 	"time"
 
-	"dht/configs/setup"
 	"dht/events/util/uptime"
 )
 
@@ -24,12 +23,12 @@ type wakeDetector struct {
 	lastSource netip.Addr
 }
 
-func (n *Node) newWakeDetector() *wakeDetector {
+func newWakeDetector(source func() netip.Addr) *wakeDetector {
 	return &wakeDetector{
 		slept:      uptime.New().Slept,
-		source:     n.sourceAddress,
+		source:     source,
 		isOwn:      isOwnAddress,
-		lastSource: n.sourceAddress(),
+		lastSource: source(),
 	}
 }
 
@@ -48,17 +47,6 @@ func (d *wakeDetector) woke() bool {
 
 	d.lastSource = source
 	return hasSlept || source.IsValid()
-}
-
-// sourceAddress returns the address from which this machine reaches the other nodes, or an invalid one if it has no
-// route. It does not list the interfaces, because Android restricts that.
-func (n *Node) sourceAddress() netip.Addr {
-	for _, other := range n.book.dialable.Load().Nodes {
-		if addr, err := netip.ParseAddr(other.Advertise); err == nil && other.Name != n.self.Name {
-			return setup.SourceFor(addr)
-		}
-	}
-	return setup.DefaultSource() // the others have host names
 }
 
 // isOwnAddress reports whether this machine has addr.

@@ -1,13 +1,11 @@
-package host
+package mesh
 
 import (
 	"context"
-	"crypto/x509"
 	"log/slog"
 	"time"
 
 	"dht/events"
-	"dht/events/util/chans"
 	"dht/events/util/sleep"
 	"dht/nodes/replica"
 )
@@ -44,25 +42,6 @@ type wakeSupervisor struct {
 	reconnect func() error    // replaces all connections
 }
 
-// newWakeSupervisor returns the supervisor of a node with an embedded NATS server. rejoin replaces the connections of
-// that server.
-func (n *Node) newWakeSupervisor(rejoin func() error) *wakeSupervisor {
-	return &wakeSupervisor{
-		node:   n.node,
-		log:    n.log,
-		bus:    n.bus,
-		woke:   n.newWakeDetector().woke,
-		joined: n.broker.Joined,
-		notify: func() { chans.Signal(n.woke) },
-		reconnect: func() error {
-			if n.pool != nil {
-				n.pool.Disconnect(func(*x509.Certificate) bool { return true })
-			}
-			return rejoin()
-		},
-	}
-}
-
 // run checks for a wake until ctx is done.
 func (s *wakeSupervisor) run(ctx context.Context) {
 	for sleep.For(ctx, wakeCheckInterval.UntilBeat(s.node.Clock.Now())) == nil {
@@ -83,7 +62,7 @@ func (s *wakeSupervisor) run(ctx context.Context) {
 
 // anyPeerAnswers reports whether a node answers on the bus. If one does, the others may just be off.
 func (s *wakeSupervisor) anyPeerAnswers(ctx context.Context) bool {
-	peers := peersOf(s.joined())
+	peers := PeersOf(s.joined())
 	if len(peers) == 0 {
 		return false
 	}
@@ -99,18 +78,4 @@ func (s *wakeSupervisor) anyPeerAnswers(ctx context.Context) bool {
 
 	_ = sleep.For(ctx, timeout)
 	return !isBusSilent(s.node, asked)
-}
-
-// redialAll replaces the routes of a listening node. It leaves those of a large cluster to the server; see maxRedials.
-func (n *Node) redialAll() error {
-	var routes []string
-	for _, peer := range n.peerNames() {
-		if route := n.book.route(peer); route != "" {
-			routes = append(routes, route)
-		}
-	}
-	if len(routes) == 0 || len(routes) > maxRedials {
-		return nil
-	}
-	return n.broker.Redial(routes...)
 }

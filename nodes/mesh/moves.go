@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"context"
@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"dht/configs"
 	"dht/events"
 	"dht/events/util/sleep"
 	"dht/nodes/replica"
@@ -28,25 +27,13 @@ type routeFollower struct {
 	dialed, seen map[string][]string
 }
 
-// routesOf returns the route addresses in c by node.
-func routesOf(c *configs.Config) map[string][]string {
-	routes := map[string][]string{}
-	for _, n := range c.Nodes {
-		if route := n.Reached().Route; route != "" {
-			routes[n.Name] = append(routes[n.Name], route)
-		}
-	}
-	return routes
-}
-
-// run applies the changes in the [addressBook] at each heartbeat, until ctx is done.
-func (f *routeFollower) run(ctx context.Context, book *addressBook, node *replica.Node, log *slog.Logger) {
-	f.dialed = routesOf(book.initial)
-	f.seen = routesOf(book.initial)
+// run applies the changes of addresses at each heartbeat, until ctx is done.
+func (f *routeFollower) run(ctx context.Context, addresses Addresses, node *replica.Node, log *slog.Logger) {
+	f.seen = maps.Clone(f.dialed)
 	dns := newDNSFallback()
 
 	for sleep.For(ctx, node.UntilHeartbeat()) == nil {
-		routes := routesOf(book.dialable.Load())
+		routes := addresses.Routes()
 		// While DNS fails, add the last known IP addresses of host names. Recent heartbeats from a peer show that it is
 		// connected and need not be dialed, so its names are not looked up again.
 		silent := node.Members().WithoutHeartbeat(node.Clock.Now().Add(-2 * events.BeatEvery))
@@ -76,7 +63,7 @@ func (f *routeFollower) step(routes map[string][]string) error {
 			continue
 		}
 		if joined == nil {
-			joined = peersOf(f.broker.Joined())
+			joined = PeersOf(f.broker.Joined())
 		}
 		if joined[name] {
 			continue

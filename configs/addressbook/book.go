@@ -1,8 +1,10 @@
-package host
+// Package addressbook tracks where the nodes of a cluster are reached, for all dialers of one node.
+package addressbook
 
 import (
 	"context"
 	"log/slog"
+	"os"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -15,9 +17,9 @@ import (
 	"dht/nodes/tcp"
 )
 
-// addressBook publishes this node's addresses in the settings, and tracks those of the others: what they have
-// published, what dht reconnect has saved, and what the cluster file says. All of the node's dialers consult it.
-type addressBook struct {
+// Book publishes this node's addresses in the settings, and tracks those of the others: what they have published, what
+// dht reconnect has saved, and what the cluster file says. It is safe for concurrent use.
+type Book struct {
 	self      configs.Node
 	config    *configs.Config
 	settings  *settings.Store
@@ -27,8 +29,9 @@ type addressBook struct {
 	dialable  atomic.Pointer[configs.Config] // lists each node once for each host worth dialing; never nil
 }
 
-func newAddressBook(c *configs.Config, self configs.Node, s *settings.Store, saved remembered.State) *addressBook {
-	b := &addressBook{self: self, config: c, settings: s, files: remembered.Places(c, self)}
+// New returns the book of the node self, which has saved the given members.
+func New(c *configs.Config, self configs.Node, s *settings.Store, saved remembered.State) *Book {
+	b := &Book{self: self, config: c, settings: s, files: remembered.Places(c, self)}
 	b.refresh(saved.Epoch, saved.Members)
 	b.initial = b.dialable.Load()
 	return b
@@ -36,15 +39,15 @@ func newAddressBook(c *configs.Config, self configs.Node, s *settings.Store, sav
 
 // refresh updates b.dialable with the addresses of the named members of the map with that epoch. It returns those
 // members.
-func (b *addressBook) refresh(epoch uint64, names []string) remembered.Members {
+func (b *Book) refresh(epoch uint64, names []string) remembered.Members {
 	m := remembered.Published(epoch, names, b.settings.Entries()).Combine(remembered.Read(b.config, b.files...))
 	b.dialable.Store(m.Candidates(b.config))
 	return m
 }
 
-// follow keeps the book and pool current until ctx is done. pool may be nil. It also saves the addresses in the
+// Follow keeps the book and pool current until ctx is done. pool may be nil. It also saves the addresses in the
 // configuration directory, so that they survive the loss of the data directory.
-func (b *addressBook) follow(ctx context.Context, node *replica.Node, pool *tcp.Pool, log *slog.Logger) {
+func (b *Book) Follow(ctx context.Context, node *replica.Node, pool *tcp.Pool, log *slog.Logger) {
 	file := b.config.StateFile(remembered.MembersFile)
 
 	// Each pass reads all sources, and then waits for a change of the cluster (its settings or members) or of b.files.
@@ -60,7 +63,7 @@ func (b *addressBook) follow(ctx context.Context, node *replica.Node, pool *tcp.
 		names := node.Members().View().Names()
 		members := b.refresh(node.Map().Epoch(), names)
 		if pool != nil {
-			pool.SetLocations(b.locations())
+			pool.SetLocations(b.Locations())
 		}
 
 		if clusterChanged && file != "" {
@@ -86,15 +89,19 @@ func (b *addressBook) follow(ctx context.Context, node *replica.Node, pool *tcp.
 	}
 }
 
-func (b *addressBook) modTimes() (times []int64) {
-	for _, file := range b.files {
-		times = append(times, modTime(file))
+// modTimes returns when b.files were modified, with 0 for a missing one.
+func (b *Book) modTimes() []int64 {
+	times := make([]int64, len(b.files))
+	for i, file := range b.files {
+		if info, err := os.Stat(file); err == nil {
+			times[i] = info.ModTime().UnixNano()
+		}
 	}
 	return times
 }
 
-// publish records in the settings where others reach this node.
-func (b *addressBook) publish(self configs.Node, a events.Addresses) {
+// Publish records in the settings where others reach this node.
+func (b *Book) Publish(self configs.Node, a events.Addresses) {
 	b.published.Store(&settings.Node{
 		Advertise: self.Advertise,
 		Leaf:      self.Leaf,
@@ -104,24 +111,27 @@ func (b *addressBook) publish(self configs.Node, a events.Addresses) {
 		Hub:       a.Hub,
 		HTTP:      a.HTTP,
 	})
-	b.republish()
+	b.Republish()
 }
 
-// republish writes this process's addresses to the settings again. A process that runs on a clone of this node's disk
+// Published returns what was last given to [Book.Publish].
+func (b *Book) Published() settings.Node { return *b.published.Load() }
+
+// Republish writes this process's addresses to the settings again. A process that runs on a clone of this node's disk
 // may have published its own addresses under the same name.
-func (b *addressBook) republish() {
+func (b *Book) Republish() {
 	_ = b.settings.Set(settings.NodePrefix+b.self.Name, b.published.Load()) // strings always encode
 }
 
-// ownHosts returns the hosts at which the node is reached, including an address that has changed while it runs.
-func (b *addressBook) ownHosts() []string {
+// OwnHosts returns the hosts at which the node is reached, including an address that has changed while it runs.
+func (b *Book) OwnHosts() []string {
 	var published settings.Node
 	b.settings.Get(settings.NodePrefix+b.self.Name, &published)
 	return append(b.self.Hosts(), published.Advertise)
 }
 
-// locations returns the TCP addresses of the nodes, by name.
-func (b *addressBook) locations() map[string]tcp.Location {
+// Locations returns the TCP addresses of the nodes, by name.
+func (b *Book) Locations() map[string]tcp.Location {
 	all := map[string]tcp.Location{}
 	// A node is listed once for each host that is worth dialing, the most likely one first.
 	for _, n := range b.dialable.Load().Nodes {
@@ -137,23 +147,23 @@ func (b *addressBook) locations() map[string]tcp.Location {
 	return all
 }
 
-// tcpAddrs returns the TCP addresses at which a peer may be, given the one that it has announced, if any.
-func (b *addressBook) tcpAddrs(peer, announced string) []string {
-	addrs := b.locations()[peer].Addrs
+// TCPAddrs returns the TCP addresses at which a peer may be, given the one that it has announced, if any.
+func (b *Book) TCPAddrs(peer, announced string) []string {
+	addrs := b.Locations()[peer].Addrs
 	if announced != "" && !slices.Contains(addrs, announced) {
 		addrs = append(addrs, announced)
 	}
 	return addrs
 }
 
-// route returns the most likely route address of a node, or "".
-func (b *addressBook) route(name string) string {
+// Reached returns a node with the addresses at which it is most likely reached. An unknown node has none.
+func (b *Book) Reached(name string) configs.Node {
 	n, _ := b.dialable.Load().Node(name)
-	return n.Reached().Route
+	return n.Reached()
 }
 
-// listens reports whether a node is known not to be a leaf, from what it has published or else from the cluster file.
-func (b *addressBook) listens(name string) bool {
+// Listens reports whether a node is known not to be a leaf, from what it has published or else from the cluster file.
+func (b *Book) Listens(name string) bool {
 	var published settings.Node
 	if b.settings.Get(settings.NodePrefix+name, &published) {
 		return !published.Leaf
@@ -162,10 +172,10 @@ func (b *addressBook) listens(name string) bool {
 	return err == nil && !configured.Leaf
 }
 
-// listeningPeers returns the TCP addresses of the other members that have any, by name.
-func (b *addressBook) listeningPeers() map[string][]string {
+// ListeningPeers returns the TCP addresses of the other members that have any, by name.
+func (b *Book) ListeningPeers() map[string][]string {
 	peers := map[string][]string{}
-	for name, location := range b.locations() {
+	for name, location := range b.Locations() {
 		if name != b.self.Name && len(location.Addrs) > 0 {
 			peers[name] = location.Addrs
 		}

@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"context"
@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"dht/configs"
 	"dht/events"
 	"dht/nodes/placement"
 	"dht/nodes/replica"
@@ -74,7 +73,7 @@ func TestRouteSupervisor_RedialsWithBackoff(t *testing.T) {
 	for alive, want := range map[bool][]string{true: {"b:1", "b:1", "b:1"}, false: nil} {
 		synctest.Test(t, func(t *testing.T) {
 			b := &recordingBroker{}
-			s := &routeSupervisor{self: configs.Node{Name: "a"}, node: lonelyNode(t, 0), broker: b,
+			s := &routeSupervisor{node: lonelyNode(t, 0), broker: b,
 				route:          func(peer string) string { return peer + ":1" },
 				answersOverTCP: func(string) bool { return alive }}
 			ctx, cancel := context.WithTimeout(t.Context(), 60*events.BeatEvery)
@@ -107,12 +106,12 @@ func TestRouteSupervisor_Watch(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var connected atomic.Bool
 				b, n := &recordingBroker{news: make(chan struct{})}, lonelyNode(t, tt.self)
-				s := &routeSupervisor{self: configs.Node{Name: "a", Leaf: tt.self == leaf}, node: n, broker: b, bus: b,
+				s := &routeSupervisor{isLeaf: tt.self == leaf, node: n, broker: b, bus: b,
 					log: slog.New(slog.DiscardHandler), probeTCP: func(string) bool { return tt.overTCP },
 					connected: func(string) bool { return connected.Load() }}
-				route := []string{serverName("c")}
+				route := []string{ServerName("c")}
 				if tt.direct {
-					route = []string{serverName("b")}
+					route = []string{ServerName("b")}
 				}
 				connect := func(on bool, joined []string) (up bool) {
 					if connected.Store(on); tt.direct {
@@ -143,7 +142,7 @@ func TestRouteSupervisor_Watch(t *testing.T) {
 
 func TestHubSupervisor_UnresponsiveOrAbsentHub(t *testing.T) {
 	for want, joined := range map[string][]string{
-		"[dial true rejoin dial true rejoin":        {serverName("b")},
+		"[dial true rejoin dial true rejoin":        {ServerName("b")},
 		"[dial true dial true dial true dial false": nil,
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"context"
@@ -11,10 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"dht/configs"
 	"dht/events"
 	"dht/events/link"
-	"dht/events/util/chans"
 	"dht/events/util/sleep"
 	"dht/nodes/peers"
 	"dht/nodes/replica"
@@ -29,39 +27,10 @@ import (
 // Replies are also missing while they wait behind a long message on a slow link. Reconnecting would lose that message.
 // So the leaf first asks over TCP whether its heartbeat has arrived. It also allows for the time of its own uploads.
 
-// hubAddrs returns the addresses through which a leaf can connect to the cluster.
-func hubAddrs(c *configs.Config, self configs.Node) (list []string) {
-	if !self.Leaf {
-		return nil
-	}
-	for _, other := range c.Nodes {
-		if hub := other.Reached().Hub; hub != "" && other.Name != self.Name {
-			list = append(list, hub)
-		}
-	}
-	return list
-}
-
-// beatInterval returns a node's heartbeat interval. It is longer for a leaf, which may be a phone that should sleep.
-func beatInterval(self configs.Node) events.BeatInterval {
-	if self.Leaf {
-		return events.LeafInterval
-	}
-	return 0
-}
-
-// natsClusterName returns the cluster name of the embedded NATS servers. A leaf has none: it connects to one hub.
-func natsClusterName(c *configs.Config, self configs.Node) string {
-	if self.Leaf {
-		return ""
-	}
-	return "dht-" + c.Name
-}
-
 const (
 	// leafReplyTimeout is how long a leaf on a fast link waits for replies. Its radio may have to wake up first.
 	leafReplyTimeout = 3 * time.Second
-	// verbHeard is the management request (see [verbRouter]) by which a leaf asks whether its heartbeat has arrived.
+	// verbHeard is the management request by which a leaf asks whether its heartbeat has arrived.
 	// Its body is the leaf's name. It fails unless a heartbeat of that leaf has arrived on the bus within the last
 	// [events.LeafInterval].
 	verbHeard = "heard"
@@ -71,36 +40,43 @@ const (
 	notHeard        = "no"
 )
 
+// Verbs registers the management requests that node serves for leaves.
+func Verbs(node *replica.Node, handle func(verb string, handler func(body []byte) ([]byte, error))) {
+	w := witness{node}
+	handle(verbHeard, w.handleHeard)
+	handle(verbHeardWithin, w.handleHeardWithin)
+}
+
+// witness tells a leaf whether its heartbeat has arrived.
+type witness struct{ node *replica.Node }
+
 // handleHeard executes verbHeard.
-func (n *Node) handleHeard(body []byte) ([]byte, error) {
-	if leaf := string(body); !n.hasHeard(leaf, events.LeafInterval.Duration()) {
-		return nil, fmt.Errorf("%w: %s has no recent heartbeat of %.64q", events.ErrUnreachable, n.self.Name, leaf)
+func (w witness) handleHeard(body []byte) ([]byte, error) {
+	if leaf := string(body); !w.hasHeard(leaf, events.LeafInterval.Duration()) {
+		return nil, fmt.Errorf("%w: %s has no recent heartbeat of %.64q", events.ErrUnreachable, w.node.Name, leaf)
 	}
 	return nil, nil
 }
 
 // handleHeardWithin executes verbHeardWithin.
-func (n *Node) handleHeardWithin(body []byte) ([]byte, error) {
+func (w witness) handleHeardWithin(body []byte) ([]byte, error) {
 	var leaf string
 	var ms uint16
 	if _, err := fmt.Sscan(string(body), &leaf, &ms); err != nil {
 		return nil, fmt.Errorf("%w: %s needs a name and a number of milliseconds", events.ErrBadRequest, verbHeardWithin)
 	}
 
-	if !n.hasHeard(leaf, time.Duration(ms)*time.Millisecond) {
+	if !w.hasHeard(leaf, time.Duration(ms)*time.Millisecond) {
 		return []byte(notHeard), nil
 	}
 	return nil, nil
 }
 
 // hasHeard reports whether a heartbeat of leaf has arrived on the bus within the given period.
-func (n *Node) hasHeard(leaf string, within time.Duration) bool {
-	table := n.node.Members()
-	return table.Knows(leaf) && !slices.Contains(table.WithoutHeartbeat(n.node.Clock.Now().Add(-within)), leaf)
+func (w witness) hasHeard(leaf string, within time.Duration) bool {
+	table := w.node.Members()
+	return table.Knows(leaf) && !slices.Contains(table.WithoutHeartbeat(w.node.Clock.Now().Add(-within)), leaf)
 }
-
-// noteLate lets a leaf check its hub early, because a request of the node or of a client in its process is late.
-func (n *Node) noteLate() { chans.Signal(n.late) }
 
 // hubSupervisor supervises the connection of a leaf's NATS server to its hub.
 type hubSupervisor struct {
@@ -197,7 +173,7 @@ func (s *hubSupervisor) check(beatAt time.Time, bytesAtBeat int64, confirmed boo
 	joined := s.broker.Joined()
 	connected := len(joined) > 0
 	if connected {
-		s.hub = nodeOf(joined[0])
+		s.hub = NodeOf(joined[0])
 	}
 
 	// A silence can span several heartbeats. Any message since the last check ends it, even one before this heartbeat.

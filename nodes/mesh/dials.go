@@ -1,4 +1,4 @@
-package host
+package mesh
 
 import (
 	"crypto/tls"
@@ -26,7 +26,13 @@ type dialTracker struct {
 // dialWindow is how long a server may take to establish a route after the TLS handshake.
 const dialWindow = 3 * time.Second
 
-// install adds hooks to c that record outbound connections and reject conflicting inbound ones. It returns c.
+// BreakTies adds hooks to the TLS configuration of the routes of the node self. They record outbound connections, and
+// reject inbound ones that conflict. It returns c.
+func BreakTies(self string, c *tls.Config) *tls.Config {
+	d := &dialTracker{self: self, last: map[string]time.Time{}}
+	return d.install(c)
+}
+
 func (d *dialTracker) install(c *tls.Config) *tls.Config {
 	accepting := c.Clone()
 	accepting.VerifyConnection = d.accept
