@@ -42,6 +42,27 @@ export async function deletedKeys(screen, cluster) {
   assert.equal(await page.evaluate(() => document.activeElement.title), 'paged/item-1151')
   assert.equal(await screen.count('#browse-list a[title^="paged/"]'), 200)
 
+  // New keys push no row off the end, and none moves while the pointer aims at it.
+  await cluster.load(Array.from({ length: 60 }, (_, i) => [`paged/early-${i}`, 'x']))
+  await screen.shows('#browse-list a', 'early-59')
+  assert.equal(await screen.count('#browse-list a[title^="paged/"]'), 260)
+  assert.equal(await page.evaluate(() => document.activeElement.title), 'paged/item-1151')
+
+  const { x, y } = await page.locator('#browse-scroll').boundingBox()
+  let steps = 0, isAiming = true
+  const aiming = (async () => {
+    while (isAiming) await page.mouse.move(x + 50 + steps++ % 2, y + 50)
+  })()
+  await Promise.all([
+    page.waitForResponse(async response => response.url().includes('v1/keys?') && (await response.text()).includes('aimed')),
+    put(cluster, 'aimed', 'x'),
+  ])
+  await page.evaluate(() => fetch('healthz')) // the page has had the listing by now
+  assert.equal(await screen.count('a[title=aimed]'), 0)
+  isAiming = false
+  await aiming
+  await screen.shows('#browse-list a', 'aimed')
+
   await page.fill('#browse-prefix', 'tem-124')
   await screen.shows('#keys-sum', 'found 10 keys')
   await remove(cluster, 'paged/item-1245')

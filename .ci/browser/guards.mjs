@@ -27,7 +27,7 @@ export async function expiredKey(screen, cluster) {
   await page.fill('#key', 'fleeting')
   await page.fill('#ttl', '2s')
   await page.click('#put')
-  await screen.shows('#outcome', /fleeting is stored on.*expired /)
+  await screen.shows('#outcome', 'fleeting has expired')
   await screen.shows('#stale', 'has expired since you opened it')
   for (const verb of ['put', 'delete', 'get']) {
     await page.click(`#${verb}`)
@@ -48,6 +48,8 @@ export async function brokenCollection(screen, cluster) {
     ['{"$dht":"hash","value":{\n"age":42}}', 'Line 2, column 7: expected a string', '42'],
     ['{"$dht":"hash","value":{"age":"base64:!"}}', 'expected valid base64', '"base64:!"'],
     ['{"$dht":"zset","value":{"age":"old"}}', 'expected a score', '"old"'],
+    ['{"$dht":"hash","value":{"age":"\\ud83d"}}', 'expected both halves', '"\\ud83d"'],
+    ['{"$dht":"hash","value":{}}', 'delete the key instead', '}'],
     [`${hash},`, 'expected nothing more', ','],
     ['plain', 'Line 1, column 1', 'plain'],
   ]) {

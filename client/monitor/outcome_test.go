@@ -35,6 +35,7 @@ func TestLine_Outcome(t *testing.T) {
 		{"a majority", 3, broadcast, answers{"linux:found", "mac:corrupt", "android:found"}, "found"},
 		{"no majority", 3, broadcast, answers{"linux:found"}, "silent mac and android did not answer"},
 		{"owners differ", 3, viaLinux, answers{"linux:found", "mac:deleted"}, ""},
+		{"a second copy is read", 3, viaLinux, answers{"linux:found", "android:found"}, "found"},
 		{"one copy is read", 3, viaLinux, answers{"linux:found"}, ""},
 		{"one copy is read, and the get fails", 3, viaLinux, answers{"linux:found", "linux:error"}, "error " + tooFew},
 		{"one node is asked for its copy", 3, toLinux, answers{"linux:found"}, "found"},
@@ -61,11 +62,13 @@ func TestLine_Outcome(t *testing.T) {
 			request.Time = start
 			request.Key = []byte("k4")
 			correlator.Add(request)
-			for _, a := range c.answers {
+			for i, a := range c.answers {
 				node, status, _ := strings.Cut(a, ":")
 				answer := events.Event{Type: events.EventAnswer, Node: node, Op: request.Op, Key: request.Key,
 					Status: events.Status(status), Request: request.ID, Detail: tooFew}
-				correlator.Add(monitor.Sight{Time: start, Subject: subjects.Event(node, answer.Type), Event: answer})
+				now := at(200 * i) // as when a slow owner is passed over
+				correlator.Tick(now)
+				correlator.Add(monitor.Sight{Time: now, Subject: subjects.Event(node, answer.Type), Event: answer})
 			}
 			correlator.Tick(at(1500))
 

@@ -9,6 +9,7 @@ import { Level } from './tree.js'
 import { legible, listed, plural, timeOfDay, toBytes, toHex } from './words.js'
 
 const TYPED = 250 // milliseconds after the last keystroke before the filter applies
+const AIMING = 1000 // milliseconds after the pointer has moved in which the user may be about to click
 const REVEALED = 8 // levels that open by themselves to show the selected key
 
 // browse creates the key browser. It calls show with the key that the user chose, and restore with a folder. It returns
@@ -23,7 +24,7 @@ export function browse({ show, restore }) {
   const lists = byId('browse-scroll')
   const stops = arrows(lists)
 // tree is the state that all levels share; see Level in tree.js.
-  const tree = { node: '', scope: [], opened: new Set(), selected: '', drawn, failed, restore }
+  const tree = { node: '', scope: [], opened: new Set(), selected: '', drawn, failed, restore, untilPointerRests: watchPointer(lists) }
   const refresher = new Refresher(refresh, summary)
   let root, known = [], typing
   let search // the level of the keys that contain the text elsewhere than at their start
@@ -78,6 +79,7 @@ export function browse({ show, restore }) {
   }
 
   function total() {
+    if (!known.length) return ''
     if (tree.scope.length) return `your keys, under ${listed(tree.scope.map(legible))}`
     if (!tree.node) return totalKeys(known, copies)
     const chosen = known.find(n => n.name === tree.node)
@@ -156,6 +158,16 @@ export function browse({ show, restore }) {
       root?.sync()
       search?.sync()
     },
+  }
+}
+
+// watchPointer returns a function that waits until rows may move, without making the user click on another.
+function watchPointer(element) {
+  let movedAt = 0
+  for (const type of ['pointermove', 'pointerdown']) element.addEventListener(type, () => (movedAt = Date.now()))
+  element.addEventListener('mouseleave', () => (movedAt = 0))
+  return async () => {
+    while (Date.now() - movedAt < AIMING) await new Promise(resolve => setTimeout(resolve, AIMING / 5))
   }
 }
 

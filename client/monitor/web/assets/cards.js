@@ -128,7 +128,7 @@ function linksNote({ links = [], stream }) {
   const count = state => links.filter(link => link.state === state).length
   const working = ['up', 'idle'].filter(count).map(state => `${count(state)} ${state}`).join(', ')
   const down = links.filter(link => link.state === 'down').map(link => `✕ ${link.to} ${link.path}`)
-  return [`${working || 'none'} `, el('span', { class: 'bad' }, down.join(', ')), ...journalNote(stream)]
+  return [`${working || (down.length ? '' : 'none')} `, el('span', { class: 'bad' }, down.join(', ')), ...journalNote(stream)]
 }
 
 // journalNote describes the active and standby processes of a node whose journal is in a stream.

@@ -34,9 +34,14 @@ class Tokens {
     this.#end = text.length
   }
 
-  // accept reads the next token if it is the given one. undefined stands for the end.
+  // next is the next token, or undefined at the end.
+  get next() {
+    return this.#all[this.#at]?.[0]
+  }
+
+  // accept reads the next token if it is the given one.
   accept(token) {
-    const matches = this.#all[this.#at]?.[0] === token
+    const matches = this.next === token
     if (matches) this.#at++
     return matches
   }
@@ -47,7 +52,7 @@ class Tokens {
 
   // string reads a string, which isValid must accept. what describes such a string.
   string(what, isValid) {
-    const token = this.#all[this.#at]?.[0] ?? ''
+    const token = this.next ?? ''
     if (!token.startsWith('"')) this.fail('a string in double quotes')
 
     let text
@@ -56,6 +61,7 @@ class Tokens {
     } catch {
       this.fail('a string on one line, with valid escapes and a closing quote')
     }
+    if (!text.isWellFormed()) this.fail('both halves of a surrogate pair')
     if (!isValid(text)) this.fail(what)
     this.#at++
     return text
@@ -72,7 +78,7 @@ const isScore = text => SCORE.test(text) && (/inf/i.test(text) || Number.isFinit
 
 // read returns the name of a collection's type and its rows, or throws a Mistake. It accepts what the nodes accept; see
 // package collection. It reads the strings in order, because a JavaScript object would move numeric names to the front.
-function read(text) {
+function read(text, { mayBeEmpty }) {
   const tokens = new Tokens(text)
   tokens.expect('{', '"$dht"', ':')
   const name = tokens.string('"hash", "set" or "zset"', word => TYPES.has(word))
@@ -81,6 +87,7 @@ function read(text) {
 
   const string = () => tokens.string('valid base64 after base64:', isText)
   const rows = []
+  if (!mayBeEmpty && tokens.next === close) tokens.fail(`a ${TYPES.get(name).noun}, because Redis has no empty key; delete the key instead`)
   while (!tokens.accept(close)) {
     if (rows.length && !tokens.accept(',')) tokens.fail(`, or ${close}`)
     const row = [string()]
@@ -98,9 +105,9 @@ function read(text) {
 export const looksLikeCollection = text => /^\s*\{\s*"\$dht"/.test(text)
 
 // mistakeIn returns the Mistake that keeps text from being a collection, or null.
-export function mistakeIn(text) {
+export function mistakeIn(text, options = { mayBeEmpty: false }) {
   try {
-    read(text)
+    read(text, options)
     return null
   } catch (err) {
     if (err instanceof Mistake) return err
@@ -110,9 +117,10 @@ export function mistakeIn(text) {
 
 // parseCollection returns {title, caption, columns, rows}, or null if text is not a collection.
 export function parseCollection(text) {
-  if (!looksLikeCollection(text) || mistakeIn(text)) return null
+  const asStored = { mayBeEmpty: true }
+  if (!looksLikeCollection(text) || mistakeIn(text, asStored)) return null
 
-  const { name, rows: all } = read(text)
+  const { name, rows: all } = read(text, asStored)
   const { title, noun, columns } = TYPES.get(name)
   const rows = [...new Map(all.map(row => [row[0], row])).values()]
   if (name === 'zset') rows.sort((a, b) => score(a) - score(b))

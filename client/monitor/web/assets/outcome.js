@@ -80,6 +80,8 @@ export const hasExpired = seen => seen?.expires > 0 && seen.expires <= Date.now(
 const expiryText = at => (at > Date.now() ? `expires in ${span(at - Date.now())}, ${date(at)}` : `expired ${date(at)}`)
 const expiry = at => el('span', { 'data-expires': at }, expiryText(at))
 
+export const expired = (key, seen) => [headline('calm', keyName(key), ' has expired'), factsLine(expiry(seen.expires))]
+
 // refreshExpiries updates the time that remains, wherever it is shown.
 export function refreshExpiries() {
   for (const element of document.querySelectorAll('[data-expires]')) setText(element, expiryText(Number(element.getAttribute('data-expires'))))
@@ -89,7 +91,7 @@ let downloadURL = '' // of the last value that was found; a link to the node cou
 
 // got describes the result of a get. found is null if the key does not exist. seen is the value that it had before.
 export function got(key, found, copies, seen) {
-  if (!found && hasExpired(seen)) return [headline('calm', keyName(key), ' has expired'), factsLine(expiry(seen.expires))]
+  if (!found && hasExpired(seen)) return expired(key, seen)
   if (!found) {
     return [headline('calm', 'Nothing is stored under this key'), factsLine('If it was deleted, History lists its earlier values.')]
   }
@@ -112,7 +114,7 @@ export const staged = (name, key, current) => [headline(current ? 'warn' : 'calm
   ' is not stored yet. Put ', current ? 'replaces the value of ' : 'creates the key ', keyName(key))]
 
 // carried describes an editor that still holds the value of another key than the typed one.
-export const carried = source => [headline('calm', 'The editor holds the value of ', keyName(source)),
+export const carried = ({ key, found }) => [headline('calm', 'The editor holds the value of ', keyName(key), found.expires ? ', without its TTL' : ''),
   el('p', { class: 'advice' }, 'Get reads the key that you have typed. ', el('span', { class: 'writes' }, 'Put stores this value under it.'))]
 
 // malformed describes the mistake in the text of a collection. title names its type.
@@ -121,7 +123,7 @@ export function malformed(title, text, { message, start, end }) {
   const [before, after] = [lines.at(-1), text.slice(end).split('\n', 1)[0]]
   return [
     headline('warn', `This is not a valid ${title}. Nothing was done`),
-    el('p', { class: 'advice' }, `Line ${lines.length}, column ${before.length + 1}: ${message}. Redis clients would get WRONGTYPE for this key.`),
+    el('p', { class: 'advice' }, `Line ${lines.length}, column ${before.length + 1}: ${message}. Stored as it is, the key would stop working for Redis clients.`),
     el('pre', { class: 'value' }, legible(before.slice(-60)), el('mark', null, legible(text.slice(start, end).slice(0, 60)) || ' '), legible(after.slice(0, 60))),
   ]
 }

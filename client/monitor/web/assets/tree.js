@@ -5,8 +5,11 @@ import { el, setText } from './dom.js'
 import { PAGE, children } from './listing.js'
 import { bytes, date, keyOf, keyText, listed, toHex } from './words.js'
 
+const MAX_GROWTH = 1000 // rows that new keys may add to a level before its last ones are dropped
+
 // Level shows in list the keys and subtrees directly below prefix, or those of another source. All levels share tree:
-// {node, scope, opened: the hex prefixes to show open, selected: a hex key, drawn(), failed(err, level), restore(prefix)}.
+// {node, scope, opened: the hex prefixes to show open, selected: a hex key, drawn(), failed(err, level), restore(prefix),
+// untilPointerRests()}.
 export class Level {
   rows = new Map() // by hex key or prefix: {li, update(entry), level}
   silent = []
@@ -38,25 +41,30 @@ export class Level {
   load() {
     return this.#fetch(async () => {
       do {
-        const page = await this.#source(this.#after)
-        this.searching = isShort(page, this.rows.size + page.keys.length, this.#wanted)
-        this.#draw([page], { append: true })
+        const page = read(await this.#source(this.#after), this.#after)
+        this.searching = page.more && this.rows.size + page.entries.length < this.#wanted && page.isOfSearch
+        this.#draw(page, { append: true })
       } while (this.searching && !this.#closed)
     })
   }
 
-  // refresh fetches the rows of this level and the open ones below it again.
+  // refresh fetches the rows of this level and the open ones below it again. It goes at least as far as before, so that
+  // new keys do not push those off the end that the user is reading.
   async refresh() {
     await this.#fetch(async () => {
-      const pages = []
-      let after = new Uint8Array(), found = 0
-      do {
-        const page = await this.#source(after)
-        pages.push(page)
-        after = endOf(page) ?? after
-        found += entriesOf(page).length
-      } while (pages.at(-1).more && found < this.#wanted && !this.#closed)
-      this.#draw(pages, { append: false })
+      const reached = toHex(this.#after)
+      const isNeeded = (id, position) => position < this.#wanted || (id <= reached && position < this.#wanted + MAX_GROWTH)
+      const all = { entries: [], silent: [], after: new Uint8Array(), more: true }
+      while (all.more && !this.#closed && (toHex(all.after) < reached || all.entries.length < this.#wanted)) {
+        const page = read(await this.#source(all.after), all.after)
+        Object.assign(all, page, { entries: [...all.entries, ...page.entries], silent: [...all.silent, ...page.silent] })
+        if (all.entries.length > this.#wanted + MAX_GROWTH) break
+      }
+
+      const entries = all.entries.filter(({ id }, position) => isNeeded(id, position))
+      const isCut = entries.length < all.entries.length
+      await this.tree.untilPointerRests()
+      this.#draw(isCut ? { ...all, entries, more: true, after: keyOf(entries.at(-1)) } : all, { append: false })
     })
 
     for (const { level } of this.rows.values()) await level?.refresh()
@@ -99,13 +107,13 @@ export class Level {
     for (const level of this.levels()) for (const row of level.rows.values()) row.sync()
   }
 
-  #draw(pages, { append }) {
+  #draw({ entries, silent, after, more }, { append }) {
     if (this.#closed) return
 
     // Reuse the rows that remain, so that their open levels stay.
     const before = this.rows
     this.rows = new Map(append ? before : [])
-    for (const entry of pages.flatMap(entriesOf)) {
+    for (const entry of entries) {
       const row = before.get(entry.id) ?? (entry.subtree ? this.#subtreeRow(entry) : this.#keyRow(entry))
       row.update?.(entry)
       row.sync()
@@ -113,9 +121,9 @@ export class Level {
     }
     for (const [id, row] of before) if (!this.rows.has(id)) row.level?.close()
 
-    this.#after = pages.map(endOf).findLast(Boolean) ?? (append ? this.#after : new Uint8Array())
-    this.more = pages.at(-1).more
-    this.silent = [...append ? this.silent : [], ...pages.flatMap(page => page.silent ?? [])]
+    this.#after = after
+    this.more = more
+    this.silent = append ? [...this.silent, ...silent] : silent
     this.error = undefined
     this.#show([...[...this.rows.values()].map(row => row.li), ...this.more && !this.searching ? [this.#moreRow] : []], append)
     this.tree.drawn()
@@ -196,17 +204,10 @@ export class Level {
   }
 }
 
-// entriesOf returns the keys and subtrees of a page in their order.
-function entriesOf({ keys, prefixes = [] }) {
-  return [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
+// read returns the keys and subtrees of a page in their order, and the key after which the next page begins. start is
+// the key after which this one has begun.
+function read({ keys, prefixes = [], silent = [], more, after }, start) {
+  const entries = [...keys, ...prefixes.map(p => ({ ...p, subtree: true }))]
     .map(entry => ({ ...entry, id: toHex(keyOf(entry)) })).sort((a, b) => (a.id < b.id ? -1 : 1))
+  return { entries, silent, more, after: after ?? (entries.length ? keyOf(entries.at(-1)) : start), isOfSearch: Boolean(after) }
 }
-
-// endOf returns the key after which the next page begins, if page shows that.
-function endOf(page) {
-  const last = entriesOf(page).at(-1)
-  return page.after ?? (last && keyOf(last))
-}
-
-// isShort reports whether a search has stopped before it has found the rows that are wanted.
-const isShort = (page, found, wanted) => Boolean(page.after) && found < wanted
