@@ -47,7 +47,7 @@ func (c *Coordinator) roster() *roster {
 // messages by position in the roster, and a position may now mean another node.
 func (b *Batch) useRoster(r *roster) {
 	b.roster = r
-	b.mapIsChanging = !b.coord.Node.Members().View().HandoverDone()
+	b.mapChange.isMoving = !b.coord.Node.Members().View().HandoverDone()
 	if len(b.open) != len(r.nodes) {
 		b.open = make([]*group, len(r.nodes))
 	}
@@ -164,12 +164,12 @@ func (b *Batch) send(g *group) {
 	case g.op.Writes() && !b.acquireWrites(g):
 		g.onReply(nil, &peers.NoAnswer{Cause: errClosing})
 	case g.nodeIndex == b.roster.self:
-		if b.mapIsChanging { // a slow read may miss a key that is moving; see [Batch.escalate]
+		if b.mapChange.isMoving { // a slow read may miss a key that is moving; see [Batch.escalate]
 			g.sentAt = b.coord.Node.Clock.Now()
 		}
 		g.answerBuf = slices.Grow(g.answerBuf, len(g.reqs))
 		b.coord.Proposer.DoUnbounded(g.op, g.reqs, g.answerBuf, g.onLocal)
-	case b.timedOut(g):
+	case b.unresponsive.timedOut(g):
 		g.onReply(nil, &peers.NoAnswer{Cause: peers.ErrUnresponsive})
 	case b.coord.isDown(g.node.Name):
 		g.onReply(nil, &peers.NoAnswer{Cause: errDown})
@@ -200,12 +200,12 @@ func (g *group) complete(answers []events.Answer, err error) {
 	g.answers = answers
 	if err != nil {
 		g.err = err
-		g.batch.someFailed.Store(true)
+		g.batch.unresponsive.someFailed.Store(true)
 	}
 	if g.sentToPeer && g.op.Writes() && peers.IndexLate(answers) >= 0 {
 		g.node.NoteLate()
 		g.missedCutoff = true
-		g.batch.missedCutoff.Store(true)
+		g.batch.late.missedCutoff.Store(true)
 	}
 
 	g.answered.Store(true)
