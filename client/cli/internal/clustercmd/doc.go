@@ -6,7 +6,7 @@
 // change. Before it proposes a map, a command shows what will move, and asks for confirmation unless the user has given
 // it.
 //
-// Read changeMap in apply.go first: every change that this package proposes goes through it. mapdiff.go and usage.go
-// produce its preview. dht invite begins in invite.go, and inviter.go has its side of the join protocol, which
+// Read change.go first: it has the steps of every change that this package proposes. mapdiff.go and usage.go produce
+// the preview. dht invite begins in invite.go, and inviter.go has its side of the join protocol, which
 // docs/design/trust.md explains.
 package clustercmd

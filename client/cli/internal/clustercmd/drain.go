@@ -39,8 +39,9 @@ func Drain(a *app.App) *cobra.Command {
 				return app.Usagef("--rule names %s, which leaves: name a node that stays", args[0])
 			}
 
-			o.removal = &removal{node: args[0], edits: o.edits}
-			return changeMap(cmd.Context(), a, o, o.removal.applyTo)
+			return runChange(cmd.Context(), a, o, func(ctx context.Context, ch *change) error {
+				return drain{ch, removal{node: args[0], edits: o.edits}}.run(ctx)
+			})
 		},
 	}
 
@@ -50,33 +51,81 @@ func Drain(a *app.App) *cobra.Command {
 	return cmd
 }
 
+// drain is a change that removes a node.
+type drain struct {
+	*change
+	removal removal // what the command names
+}
+
+func (d drain) run(ctx context.Context) error {
+	if err := d.plan(ctx, d.wanted); err != nil {
+		return err
+	}
+	if d.before.Index(d.removal.node) < 0 {
+		return d.resume(ctx)
+	}
+
+	if err := d.checkAdmin(ctx); err != nil {
+		return err
+	}
+	probeDisks(ctx, d.a, d.c, d.nodes)
+	if err := checkFewerCopies(d.nodes, d.before, d.after); err != nil {
+		return err
+	}
+	if err := d.checkReceivers(ctx); err != nil {
+		return err
+	}
+	if err := d.giveUpLost(); err != nil {
+		return d.adviseLoseKeys(err)
+	}
+
+	if err := d.preview(ctx); err != nil {
+		return err
+	}
+	describeRemoval(d.a, d.before, d.after)
+	if err := d.confirmRisks(ctx); err != nil || d.o.dryRun {
+		return err
+	}
+	return d.remove(ctx)
+}
+
+// remove applies the new map, and waits until the node has left.
+func (d drain) remove(ctx context.Context) error {
+	if err := d.commit(ctx); err != nil {
+		return err
+	}
+	d.record()
+	return d.await(ctx, []string{d.removal.node})
+}
+
 // asksUser reports whether the change is shown to a person, who must confirm it.
 func (o *changeOptions) asksUser(a *app.App) bool { return !o.yes && a.CanPrompt() }
 
-// completeDrain returns the map that a drain is to apply. named is before with the changes that the command names. A
-// person is asked about what else must change. A script gets a refusal instead, with the command that names the rest.
-func completeDrain(a *app.App, o changeOptions, nodes []client.NodeStatus, before *placement.Map,
-	named events.Cluster) (events.Cluster, error) {
-	if before.Index(o.removal.node) < 0 {
-		return named, nil // see resumeDrain
-	}
-
-	// Without a majority, any drain that is proposed below would fail too.
-	if err := checkMajority(a, nodes, before, o.removal.node); err != nil && !o.dryRun {
+// wanted returns the map that a drain is to apply. A person is asked about what must change besides what the command
+// names. A script gets a refusal instead, with the command that names the rest.
+func (d drain) wanted(before *placement.Map) (events.Cluster, error) {
+	a, o, nodes := d.a, d.o, d.nodes
+	named, err := d.removal.applyTo(before)
+	if err != nil || before.Index(d.removal.node) < 0 { // see resume
 		return named, err
 	}
 
-	after, refusal := o.removal.parse(named)
-	if refusal == nil && o.removal.copies == 0 && !o.dryRun {
+	// Without a majority, any drain that is proposed below would fail too.
+	if err := checkMajority(a, nodes, before, d.removal.node); err != nil && !o.dryRun {
+		return named, err
+	}
+
+	after, refusal := d.removal.parse(named)
+	if refusal == nil && d.removal.copies == 0 && !o.dryRun {
 		refusal = checkConfinedNodesUp(nodes, before, after)
 	}
 	if refusal == nil && !o.asksUser(a) {
 		return named, nil
 	}
 
-	full, heir := o.removal.complete(before, named)
+	full, heir := d.removal.complete(before, named)
 	proposed, _ := full.applyTo(before) // its rules are for members
-	after, err := placement.New(proposed)
+	after, err = placement.New(proposed)
 	if err != nil {
 		return named, cmp.Or(refusal, err)
 	}
@@ -142,25 +191,28 @@ func (o *changeOptions) drainCommand(r removal) string {
 }
 
 // adviseLoseKeys adds the complete command of a drain to err, the refusal to give up keys.
-func adviseLoseKeys(a *app.App, o changeOptions, err error) error {
-	if o.removal == nil {
-		return err
-	}
+func (d drain) adviseLoseKeys(err error) error {
+	o := d.o
 	o.loseKeys = true
-	return fmt.Errorf("%w\nto give those keys up, run: %s", err, a.CommandLine(o.drainCommand(*o.removal)))
+	return fmt.Errorf("%w\nto give those keys up, run: %s", err, d.a.CommandLine(o.drainCommand(d.removal)))
 }
 
-// resumeDrain is dht drain for a node that the current map has removed already. It waits for the node's keys to move,
+// resume is dht drain for a node that the current map has removed already. It waits for the node's keys to move,
 // or gives the node up if it is down or unavailable.
-func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
-	current *placement.Map) error {
-	name := o.removal.node
+func (d drain) resume(ctx context.Context) error {
+	a, c, o := d.a, d.c, d.o
+	name, nodes, current := d.removal.node, d.nodes, d.before
+	if d.after != nil {
+		return fmt.Errorf("%w: the cluster has no node %q: change its copies or rules with dht apply",
+			events.ErrConfig, name)
+	}
+
 	change, err := c.Moving(ctx)
 	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(change.Left, func(l client.Leaving) bool { return l.Node == name }) {
-		return finishDrain(ctx, a, c, o, nodes, current)
+		return d.finish(ctx)
 	}
 	if err := o.checkEpoch(current); err != nil {
 		return err
@@ -186,38 +238,43 @@ func resumeDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 		}
 		return awaitDeparture(ctx, a, c, o, departure{removed: []string{name}, before: withLeaving, applied: current})
 	}
+	return d.giveUp(ctx, withLeaving)
+}
 
-	next := current.Cluster()
+// giveUp completes the drain of a node that is leaving, but does not serve. withLeaving is the status with that node.
+func (d drain) giveUp(ctx context.Context, withLeaving []client.NodeStatus) error {
+	name := d.removal.node
+	next := d.before.Cluster()
 	next.Epoch++
 	after, err := placement.New(next)
 	if err != nil {
 		return err
 	}
-	if after, err = markLost(withLeaving, current, after, o.loseKeys); err != nil {
-		return adviseLoseKeys(a, o, err)
+	if d.after, err = markLost(withLeaving, d.before, after, d.o.loseKeys); err != nil {
+		return d.adviseLoseKeys(err)
 	}
 
-	a.Notef("%s is leaving the cluster, but does not serve. The change will complete without it.", name)
-	if checkNoKeysLost(withLeaving, current, []string{name}) != nil {
-		a.Notef("Keys that are stored only on %s will be lost.", name)
+	d.a.Notef("%s is leaving the cluster, but does not serve. The change will complete without it.", name)
+	if checkNoKeysLost(withLeaving, d.before, []string{name}) != nil {
+		d.a.Notef("Keys that are stored only on %s will be lost.", name)
 	}
-	previewLockOut(a, o, nodes, []string{name})
-	if o.dryRun {
+	previewLockOut(d.a, d.o, d.nodes, []string{name})
+	if d.o.dryRun {
 		return nil
 	}
 
-	probeDisks(ctx, a, c, nodes)
-	if err := cmp.Or(app.CheckAdmin(ctx, c, nodes), checkCanHandOver(nodes, current)); err != nil {
+	probeDisks(ctx, d.a, d.c, d.nodes)
+	if err := cmp.Or(d.checkAdmin(ctx), checkCanHandOver(d.nodes, d.before)); err != nil {
 		return err
 	}
-	return commitChange(ctx, a, c, nodes, current, after, o)
+	return d.remove(ctx)
 }
 
-// finishDrain is dht drain for a node that is neither a member nor leaving. An interrupted drain may have completed in
+// finish is dht drain for a node that is neither a member nor leaving. An interrupted drain may have completed in
 // the background, without its revocation. That is then made up for, and the command succeeds if no keys were given up.
-func finishDrain(ctx context.Context, a *app.App, c *client.Client, o changeOptions, nodes []client.NodeStatus,
-	current *placement.Map) error {
-	name := o.removal.node
+func (d drain) finish(ctx context.Context) error {
+	a, c, o := d.a, d.c, d.o
+	name, nodes, current := d.removal.node, d.nodes, d.before
 	_, _, noSuchNode := findNode(current, name)
 	hasLeft := func(c events.MapChange) bool { return c.Kind == events.NodeLeft && c.Node == name }
 	if !slices.ContainsFunc(current.Cluster().Changes, hasLeft) {
@@ -250,15 +307,16 @@ func finishDrain(ctx context.Context, a *app.App, c *client.Client, o changeOpti
 	return nil
 }
 
-// recordDrain writes a drain to this machine's cluster file, if a person has confirmed it, or a script has named new
+// record writes a drain to this machine's cluster file, if a person has confirmed it, or a script has named new
 // copies or rules. If the file cannot be edited, [warnStillInFile] says what to do.
-func recordDrain(a *app.App, o changeOptions, before, after *placement.Map) {
+func (d drain) record() {
+	a, o := d.a, d.o
 	mayEdit := o.asksUser(a) || !o.edits.isEmpty()
 	if !mayEdit || a.IsExample() {
 		return
 	}
 	file, err := a.LoadConfig()
-	if err == nil && setup.RecordRemoval(file.File, o.removal.node, before, after) == nil {
-		a.Notef("Removed %s from %s.", o.removal.node, file.File)
+	if err == nil && setup.RecordRemoval(file.File, d.removal.node, d.before, d.after) == nil {
+		a.Notef("Removed %s from %s.", d.removal.node, file.File)
 	}
 }

@@ -145,13 +145,14 @@ func TestAddGivenUp(t *testing.T) {
 // A script whose drain would need the sleeping phone is told of the copies that do without it.
 func TestCompleteDrain_PhoneIsAsleep(t *testing.T) {
 	before := withRules(t, 3, threeEqual+",nothing")
-	o := changeOptions{yes: true, removal: &removal{node: "c"}}
-	named, _ := o.removal.applyTo(before)
+	drainIn := func(nodes []client.NodeStatus) drain {
+		return drain{&change{a: new(app.App), o: changeOptions{yes: true}, nodes: nodes}, removal{node: "c"}}
+	}
 
-	if _, err := completeDrain(new(app.App), o, inStates(before, "up up down up"), before, named); err != nil {
+	if _, err := drainIn(inStates(before, "up up down up")).wanted(before); err != nil {
 		t.Errorf("while the phone is up: %v", err)
 	}
-	_, err := completeDrain(new(app.App), o, inStates(before, "up up down down"), before, named)
+	_, err := drainIn(inStates(before, "up up down down")).wanted(before)
 	if !errors.Is(err, events.ErrRefused) || !strings.HasSuffix(err.Error(), " drain c --copies 2 --yes") {
 		t.Errorf("got %v", err)
 	}
