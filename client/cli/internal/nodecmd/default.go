@@ -97,10 +97,9 @@ func askJoinDefault(ctx context.Context, a *app.App, token invite.Token) (bool, 
 // joinDefault applies the rule above to dht join. The default changes only once the cluster file exists, so that a
 // failed join leaves it as it was.
 type joinDefault struct {
-	file    string // "" if it is the default anyway
-	wanted  bool
-	settled bool
-	note    string // the result of settle, until it is printed
+	file   string // "" if it is the default anyway
+	wanted bool
+	note   string // the result of settle, until it is printed
 }
 
 // planDefault decides whether the cluster of e becomes the default. wanted is the answer to [askJoinDefault].
@@ -125,16 +124,14 @@ func (d *joinDefault) command(line string) string {
 	return "dht -c " + shellword.Path(d.file) + strings.TrimPrefix(line, "dht")
 }
 
-// settle changes the default, if that is wanted. Only its first call has an effect.
+// settle changes the default, if that is wanted.
 func (d *joinDefault) settle() {
 	switch {
-	case d.settled:
 	case d.wanted:
 		d.note = switchDefault(d.file)
 	case d.isKept():
 		d.note = keptDefault(d.file)
 	}
-	d.settled = true
 }
 
 // report prints the result of settle, once.

@@ -8,8 +8,8 @@
 // Read node.go first, which runs a node. There are two ways to add a node that is in no cluster file:
 //
 //   - dht join uses a token of dht invite. It begins in join.go, and gets its credentials in enroll.go.
-//   - dht node --join needs only the address of a NATS server, and finds the cluster in discover.go.
+//   - dht node --join needs only the address of a NATS server, and begins in joiner.go.
 //
-// Both end in joiner.go, which adds the node to the cluster map. docs/design/trust.md explains tokens and the
+// Both end in member.go, which adds the node to the cluster map. docs/design/trust.md explains tokens and the
 // certificate authority (CA).
 package nodecmd
