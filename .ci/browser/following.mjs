@@ -70,6 +70,7 @@ export async function deletedKeys(screen, cluster) {
   await screen.submit('delete', 'paged/item-1246')
   await screen.shows('#keys-sum', 'found 8 keys')
   await page.fill('#browse-prefix', '')
+  await cluster.run('delete', '--prefix', 'paged/', '--yes')
 }
 
 // Cable forwards connections to a node. While it is cut, it drops their bytes, and closes nothing.
