@@ -96,11 +96,14 @@ func TestMeter_CountsEveryPut(t *testing.T) {
 func TestMeter_ExcludesPings(t *testing.T) {
 	var observed []string
 	n := singleNode(t, Options{Clock: events.NewClock(time.Now),
-		Observe: func(_ events.Op, reqs []events.Request, _ []events.Answer, _ time.Duration) {
-			for i := range reqs {
-				observed = append(observed, string(reqs[i].Key))
-			}
-		}})
+		Listeners: Listeners{
+			Observe: func(_ events.Op, reqs []events.Request, _ []events.Answer, _ time.Duration) {
+				for i := range reqs {
+					observed = append(observed, string(reqs[i].Key))
+				}
+			},
+		},
+	})
 	answered := 0
 	for _, gets := range [][]events.Request{{Ping()}, {{Key: []byte("lamp")}, Ping(), {Key: []byte(pingKey)}}} {
 		n.Do(events.OpGet, gets, func(answers []events.Answer) { answered += len(answers) })

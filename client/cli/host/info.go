@@ -12,7 +12,9 @@ import (
 // describe adds to the node's info what only the server knows, such as the free space and the state of the users file.
 func (n *Node) describe(info *events.Info) {
 	// A node whose journal is a JetStream stream has no disk to report on.
-	if !n.journal.inStream() {
+	if n.journal.inStream() {
+		info.Stream = n.journal.stream.Status()
+	} else {
 		u := disk.Measure(n.config.DataFolder(n.self))
 		info.Disk = events.Disk{Free: u.Free, Size: u.Size}
 		info.WasFull = n.journal.WasFull()
@@ -26,11 +28,16 @@ func (n *Node) describe(info *events.Info) {
 
 	info.Damaged = n.journal.IsDamaged()
 	info.Unwritable = n.journal.IsUnwritable()
+	info.Links = n.links()
 	info.RedisError = n.redisError()
 	info.Refusals = n.refusals.Counts()
 	info.Revoked = n.settings.RevokedNodes()
 	info.StartSettings = startSettings(n.config, n.self)
+	if n.certs != nil {
+		info.CertificateEnds = n.certs.Ends()
+	}
 	if n.usersFile != nil {
+		info.Users = n.settings.UsersDigest()
 		n.usersFile.describe(info)
 	}
 	if n.healer != nil {
