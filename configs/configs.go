@@ -15,7 +15,6 @@ import (
 	"strings"
 	"time"
 
-	"dht/configs/choice"
 	"dht/events"
 	"dht/nodes/placement"
 )
@@ -107,7 +106,7 @@ func Load(path string) (*Config, error) {
 		return Parse(Default, three)
 	}
 	path = expandHome(path, path) // a shell may not have expanded it
-	if path == choice.Link() {    // the credentials beside this link are those of another cluster
+	if path == DefaultLink() {    // the credentials beside this link are those of another cluster
 		path = cmp.Or(Find(path), path)
 	}
 

@@ -12,7 +12,6 @@ import (
 	"dht/client/cli/internal/app"
 	"dht/client/cli/internal/proc"
 	"dht/configs"
-	"dht/configs/choice"
 	"dht/configs/setup"
 	"dht/events/util/shellword"
 	"dht/nodes/invite"
@@ -39,7 +38,7 @@ func switchDefault(file string) string {
 		earlier = "For the earlier one, pass -c " + shellword.Path(old) + ". No node or service was stopped."
 	}
 
-	undo, err := choice.Set(file)
+	undo, err := configs.SetDefault(file)
 	if err != nil {
 		return defaultFailed(file, err)
 	}
@@ -49,7 +48,7 @@ func switchDefault(file string) string {
 // keptDefault returns the note that file, an absolute path, has not become the default.
 func keptDefault(file string) string {
 	return fmt.Sprintf("Without -c, your commands still use %s.\nFor this cluster, pass -c %s, or run: %s",
-		cmp.Or(configs.Find(configs.UserFile()), configs.UserFile()), shellword.Path(file), choice.Command(file))
+		cmp.Or(configs.Find(configs.UserFile()), configs.UserFile()), shellword.Path(file), configs.DefaultCommand(file))
 }
 
 func defaultFailed(file string, err error) string {

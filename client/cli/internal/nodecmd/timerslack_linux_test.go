@@ -1,4 +1,4 @@
-package timerslack_test
+package nodecmd
 
 import (
 	"errors"
@@ -6,12 +6,10 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"dht/events/util/timerslack"
 )
 
 // The slack also reaches a thread that was running before, as those of the runtime are.
-func TestRelax(t *testing.T) {
+func TestRelaxTimers(t *testing.T) {
 	locked, relaxed, slack := make(chan bool), make(chan bool), make(chan time.Duration)
 	go func() {
 		runtime.LockOSThread()
@@ -22,7 +20,7 @@ func TestRelax(t *testing.T) {
 	}()
 
 	<-locked
-	err := timerslack.Relax()
+	err := relaxTimers()
 	close(relaxed)
 	got := <-slack
 	if errors.Is(err, errors.ErrUnsupported) {

@@ -1,4 +1,4 @@
-package choice_test
+package configs_test
 
 import (
 	"errors"
@@ -10,11 +10,10 @@ import (
 	"github.com/adrg/xdg"
 
 	"dht/configs"
-	"dht/configs/choice"
 	"dht/configs/setup"
 )
 
-func TestSet(t *testing.T) {
+func TestSetDefault(t *testing.T) {
 	t.Cleanup(xdg.Reload)
 	t.Setenv("XDG_CONFIG_HOME", t.TempDir())
 	xdg.Reload()
@@ -25,15 +24,15 @@ func TestSet(t *testing.T) {
 		}
 		return c
 	}
-	create(filepath.Dir(choice.Link()))
+	create(filepath.Dir(configs.DefaultLink()))
 	second := create(t.TempDir())
 	third := create(t.TempDir())
 
 	for _, tt := range []struct {
 		chosen *configs.Config
 		undo   string
-	}{{second, "rm "}, {third, choice.Command(second.File)}} {
-		if undo, err := choice.Set(tt.chosen.File); err != nil || !strings.HasPrefix(undo, tt.undo) {
+	}{{second, "rm "}, {third, configs.DefaultCommand(second.File)}} {
+		if undo, err := configs.SetDefault(tt.chosen.File); err != nil || !strings.HasPrefix(undo, tt.undo) {
 			t.Fatalf("got %q, %v; want %q", undo, err, tt.undo)
 		}
 
@@ -44,10 +43,10 @@ func TestSet(t *testing.T) {
 		}
 	}
 
-	if err := errors.Join(os.Remove(choice.Link()), os.WriteFile(choice.Link(), nil, 0o600)); err != nil {
+	if err := errors.Join(os.Remove(configs.DefaultLink()), os.WriteFile(configs.DefaultLink(), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := choice.Set(second.File); err == nil {
+	if _, err := configs.SetDefault(second.File); err == nil {
 		t.Error("a file was replaced")
 	}
 }

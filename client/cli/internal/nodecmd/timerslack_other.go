@@ -1,0 +1,7 @@
+//go:build !linux
+
+package nodecmd
+
+import "errors"
+
+func relaxTimers() error { return errors.ErrUnsupported }

@@ -1,7 +1,0 @@
-//go:build !linux
-
-package timerslack
-
-import "errors"
-
-func relax() error { return errors.ErrUnsupported }
