@@ -3,6 +3,7 @@ package configs
 import (
 	"os"
 	"path/filepath"
+	"runtime"
 
 	"github.com/adrg/xdg"
 
@@ -19,7 +20,7 @@ func DefaultLink() string { return filepath.Join(xdg.ConfigHome, "dht", "default
 
 // SetDefault chooses the cluster file at path, which is absolute. It returns a shell command that undoes that.
 func SetDefault(path string) (undo string, err error) {
-	undo = "rm " + shellword.Path(DefaultLink())
+	undo = RemoveCommand(DefaultLink())
 	if err := safefile.MkdirAll(filepath.Dir(DefaultLink())); err != nil {
 		return "", err
 	}
@@ -34,7 +35,27 @@ func SetDefault(path string) (undo string, err error) {
 	return undo, safefile.Symlink(path, DefaultLink())
 }
 
-// DefaultCommand returns a shell command that does what [SetDefault] does.
-func DefaultCommand(path string) string {
-	return "ln -sf " + shellword.Path(path) + " " + shellword.Path(DefaultLink())
+// DefaultCommand returns a shell command that makes the cluster file at path the default.
+func DefaultCommand(path string) string { return LinkCommand(path, DefaultLink()) }
+
+// LinkCommand returns a shell command after which the commands that would read link use the cluster file at path.
+func LinkCommand(path, link string) string { return linkCommand(runtime.GOOS, path, link) }
+
+// RemoveCommand returns a shell command that removes a file or a link.
+func RemoveCommand(path string) string { return removeCommand(runtime.GOOS, path) }
+
+// linkCommand and removeCommand work in both cmd.exe and PowerShell on Windows. Few users may create a link there, so
+// linkCommand sets a variable instead.
+func linkCommand(goos, path, link string) string {
+	if goos == "windows" {
+		return `setx DHT_CONFIG "` + path + `"`
+	}
+	return "ln -sf " + shellword.Path(path) + " " + shellword.Path(link)
+}
+
+func removeCommand(goos, path string) string {
+	if goos == "windows" {
+		return `del "` + path + `"`
+	}
+	return "rm " + shellword.Path(path)
 }
