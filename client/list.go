@@ -89,6 +89,10 @@ type Listing struct {
 	After  []byte // list only keys greater than this one
 	Limit  int    // maximum number of entries; exceeded to keep the copies of the last key together
 	Once   bool   // list each key once, as [Client.List] does; Node is ignored
+
+	// Contains lets the nodes skip keys that do not match an [events.Search] for this text. The page may still have
+	// some, so the caller must filter it.
+	Contains string
 }
 
 // Page is one page of a listing.

@@ -53,7 +53,7 @@ func (n nodeLister) fetch(ctx context.Context, r events.Request) (keys []events.
 
 // page returns one page of the node's keys, and reports a failure as a fault.
 func (n nodeLister) page(ctx context.Context, l Listing) (p Page) {
-	list, last, err := n.fetch(ctx, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit})
+	list, last, err := n.fetch(ctx, events.Request{Prefix: l.Prefix, After: l.After, Limit: l.Limit, Contains: l.Contains})
 	if err != nil {
 		return Page{Faults: []Fault{{n.node, err}}}
 	}

@@ -112,6 +112,11 @@ func (n *nodeUnderMap) listSettled(r *events.Request, limit int) (keys []events.
 		if len(keys) > 0 || !more || err != nil {
 			return keys, more, err
 		}
+
+		// A search might end at the same key again.
+		unfiltered := *r
+		unfiltered.Contains = ""
+		r = &unfiltered
 	}
 }
 

@@ -11,9 +11,16 @@ import (
 // others follow. If the log is damaged, it returns [events.ErrCorrupt] and the unaffected keys, those for which
 // j.certain holds. The keys must not be modified.
 func (j *Journal) List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error) {
+	return j.Search(prefix, after, limit, nil)
+}
+
+// Search is like [Journal.List], but choose decides about each key. It is called under a lock, and must not retain the
+// key.
+func (j *Journal) Search(prefix, after []byte, limit int, choose func(key []byte) events.Choice) (
+	keys []events.KeyInfo, more bool, err error) {
 	j.expire()
 	more, err = j.walk(after, func(after []byte) (cursor index.Page) {
-		keys, cursor = j.index.Keys(keys, prefix, after, limit, j.certain)
+		keys, cursor = j.index.Keys(keys, prefix, after, limit, choose, j.certain)
 		return cursor
 	})
 	return keys, more, err

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"context"
 	"time"
-	"unicode/utf8"
 
 	"dht/client"
+	"dht/events"
 )
 
 // searchBudget ends a page of a search early. There is no index, so a rare text takes a scan of all keys.
@@ -23,9 +23,10 @@ type search struct {
 // early, even without a match, once s.budget has passed.
 func (s search) page(ctx context.Context, l client.Listing) (page client.Page, next []byte, err error) {
 	deadline := time.Now().Add(s.budget)
-	matches := matcher(s.text)
+	matches := events.NewSearch(s.text).Matches
+	l.Contains = string(s.text)
 
-	// Fetch full batches whatever the limit is, since most keys may not match.
+	// Fetch full batches whatever the limit is, since a node may list keys that do not match.
 	limit := l.Limit
 	l.Limit = maxPage
 	for {
@@ -57,13 +58,4 @@ func (s search) page(ctx context.Context, l client.Listing) (page client.Page, n
 			return page, l.After, nil
 		}
 	}
-}
-
-// matcher returns a function that reports whether a key contains text. Binary text must match exactly.
-func matcher(text []byte) func(key []byte) bool {
-	if !utf8.Valid(text) {
-		return func(key []byte) bool { return bytes.Contains(key, text) }
-	}
-	lower := bytes.ToLower(text)
-	return func(key []byte) bool { return bytes.Contains(bytes.ToLower(key), lower) }
 }

@@ -12,6 +12,25 @@ func Prefix(pattern []byte) []byte {
 	return pattern
 }
 
+// Literal returns the longest text after the prefix that all keys which match pattern contain, or nil.
+func Literal(pattern []byte) (longest []byte) {
+	var run []byte
+	for rest := pattern[len(Prefix(pattern)):]; len(rest) > 0; {
+		size, _ := matchOne(rest, 0)
+		if bytes.IndexByte([]byte("*?["), rest[0]) >= 0 {
+			run = nil
+		} else {
+			run = append(run, rest[size-1]) // without a backslash before it
+		}
+
+		if len(run) > len(longest) {
+			longest = run
+		}
+		rest = rest[size:]
+	}
+	return longest
+}
+
 // Match reports whether key matches a Redis glob pattern: * matches any bytes, ? one byte, [a-z] and [^a-z] one byte
 // of a class, and \x a literal x.
 func Match(pattern, key []byte) bool {

@@ -100,7 +100,7 @@ func compareOrder(t *testing.T, x *Index, want map[string]events.Record) {
 	var keys []events.KeyInfo
 	page := Page{At: []byte{}}
 	for page.At != nil {
-		keys, page = x.Keys(keys, nil, page.At, 1<<30, func(segment.Place) bool { return true })
+		keys, page = x.Keys(keys, nil, page.At, 1<<30, nil, func(segment.Place) bool { return true })
 	}
 	more := page.More
 	if x.counts.Keys != len(want) || len(keys) != len(want) || more {

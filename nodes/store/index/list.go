@@ -53,8 +53,8 @@ func successor(after []byte) []byte {
 
 // Keys appends the live keys that have prefix and follow after, in order, until keys has limit elements. visible
 // receives the place of each key's line in the journal, and the key is skipped if it returns false. A damaged journal
-// thus hides the keys whose records may be outdated.
-func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
+// thus hides the keys whose records may be outdated. choose, if not nil, decides about each of the others.
+func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int, choose func(key []byte) events.Choice,
 	visible func(segment.Place) bool) ([]events.KeyInfo, Page) {
 	start := prefix
 	more := false
@@ -69,8 +69,13 @@ func (x *Index) Keys(keys []events.KeyInfo, prefix, after []byte, limit int,
 		if !e.has(flagListed) || !visible(e.place()) {
 			return true
 		}
-		more = len(keys) >= limit
-		if !more {
+
+		choice := events.ListKey
+		if choose != nil {
+			choice = choose(e.key())
+		}
+		more = choice == events.EndAtKey || len(keys) >= limit
+		if !more && choice == events.ListKey {
 			keys = append(keys, x.info(r, e))
 		}
 		return !more

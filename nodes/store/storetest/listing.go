@@ -197,6 +197,34 @@ func testStatsOverwrites(t *testing.T, h *Harness) {
 	}
 }
 
+// testSearch checks that Search follows the choices, and offers only live keys of the range.
+func testSearch(t *testing.T, h *Harness) {
+	for _, key := range []string{"a", "k/1", "k/2", "k/3", "k/4", "k/5", "k/6", "z"} {
+		h.Put(key, "v")
+	}
+	h.Delete("k/3")
+
+	for _, c := range []struct {
+		choices map[string]events.Choice // the others are listed
+		limit   int
+		want    string
+	}{
+		{map[string]events.Choice{"k/4": events.SkipKey, "k/3": events.EndAtKey}, 9, "[k/2 k/5 k/6] false"},
+		{map[string]events.Choice{"k/2": events.SkipKey, "k/5": events.EndAtKey}, 9, "[k/4] true"},
+		{map[string]events.Choice{"k/4": events.SkipKey}, 2, "[k/2 k/5] true"},
+	} {
+		choose := func(key []byte) events.Choice { return c.choices[string(key)] }
+		keys, more, err := h.Store.Search([]byte("k/"), []byte("k/1"), c.limit, choose)
+		var names []string
+		for _, k := range keys {
+			names = append(names, string(k.Key))
+		}
+		if got := fmt.Sprint(names, more); got != c.want || err != nil {
+			t.Errorf("%v: got %s, %v; want %s", c.choices, got, err, c.want)
+		}
+	}
+}
+
 // testListByHash checks that ListByHash returns each unchanged key once, despite writes between pages.
 func testListByHash(t *testing.T, h *Harness) {
 	const keys = 3000

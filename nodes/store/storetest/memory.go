@@ -199,6 +199,22 @@ func (m *Memory) List(prefix, after []byte, limit int) (keys []events.KeyInfo, m
 	return keys, false, nil
 }
 
+// Search returns live keys; see [store.Journal.Search].
+func (m *Memory) Search(prefix, after []byte, limit int, choose func(key []byte) events.Choice) (
+	keys []events.KeyInfo, more bool, err error) {
+	all, _, err := m.List(prefix, after, math.MaxInt)
+	for _, k := range all {
+		choice := choose(k.Key)
+		if choice == events.EndAtKey || len(keys) == limit {
+			return keys, true, err
+		}
+		if choice == events.ListKey {
+			keys = append(keys, k)
+		}
+	}
+	return keys, false, err
+}
+
 // ListByHash returns live keys; see [store.Journal.ListByHash].
 func (m *Memory) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
 	all, _, err := m.List(prefix, nil, math.MaxInt)

@@ -21,6 +21,8 @@ type Store interface {
 	GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error))
 	Apply(changes []events.Change, done func(error))
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
+	Search(prefix, after []byte, limit int, choose func(key []byte) events.Choice) (
+		keys []events.KeyInfo, more bool, err error)
 	ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
 	Stats() events.StoreStats
 	Newest() events.Version
@@ -70,6 +72,7 @@ func Test(t *testing.T, open func(t *testing.T, now func() time.Time) Store) {
 		{"List/LiveOnly", testListLiveOnly},
 		{"Scan/TombstonesToo", testScan},
 		{"Scan/Pages", testScanPages},
+		{"Search", testSearch},
 		{"ListByHash", testListByHash},
 		{"Stats/Expiry", testStatsExpiry},
 		{"Stats/ManyOverwrites", testStatsOverwrites},
