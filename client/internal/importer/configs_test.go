@@ -95,6 +95,19 @@ func TestRead_ListsUseColumnNames(t *testing.T) {
 	})
 }
 
+// TestRead_NamesUnknownColumns checks that a refusal names what keeps name and value from being read as key and value.
+func TestRead_NamesUnknownColumns(t *testing.T) {
+	const refused = "!bad request: .* --key name .*; to store each value under its name, remove the "
+	checkReads(t, client.ReadOptions{}, map[string]string{
+		`[{"name":"a","value":1,"sticky":true},{"name":"b","value":2,"sticky":true}]`: refused + `field "sticky",`,
+		`[{"name":"a","value":1,"tags":["x"]},{"name":"b","value":2,"tags":["y"]}]`:   refused + `field "tags",`,
+
+		"- {name: a, value: 1, slot: x}\n- {name: b, value: 2, slot: x}": refused + `field "slot",`,
+		"name,value,sticky\na,1,x\n":                                     refused + `column "sticky",`,
+		"name,Region,value,note,slot\na,eu,1,x,y\n":                      refused + `columns "Region", "slot",`,
+	})
+}
+
 func TestRead_WithoutHeader(t *testing.T) {
 	columns := []string{"key", "value"}
 	checkReads(t, client.ReadOptions{Columns: columns}, map[string]string{
