@@ -20,7 +20,7 @@ func TestManual_Cron(t *testing.T) {
 	r := newReader(t)
 	r.start(transcript{"dht up", "Ready."})
 	r.useCronEnvironment()
-	line := cronCommand(t, blocks(t, repository(t, "docs/guides/quick-start.md"), "crontab")[1])
+	line := cronCommand(t, blocks(t, repository(t, "docs/guides/share-configuration.md"), "crontab")[1])
 	job := "#!/bin/sh\necho run >> runs\n"
 	if err := os.WriteFile(filepath.Join(r.dir, "report.sh"), []byte(job), 0o700); err != nil {
 		t.Fatal(err)

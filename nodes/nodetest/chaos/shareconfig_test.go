@@ -14,8 +14,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestManual_ShareConfiguration pastes the Quick start on a server and a laptop. It then turns the laptop off, runs
-// the nightly backup as cron would, and restores from it.
+// TestManual_ShareConfiguration pastes that guide on a server and a laptop. It then turns the laptop off, runs the
+// nightly backup as cron would, and restores from it.
 func TestManual_ShareConfiguration(t *testing.T) {
 	needs.Time(t)
 	needs.Programs(t, "script")
@@ -30,7 +30,7 @@ func TestManual_ShareConfiguration(t *testing.T) {
 
 	undoPattern := regexp.MustCompile(`dht undo [0-9a-f]{10}`)
 	var undo string // the command that the second load prints
-	for _, block := range guideBlocks(t, "quick-start.md", "console") {
+	for _, block := range guideBlocks(t, "share-configuration.md", "console") {
 		for _, step := range strings.Split("\n"+block, "\n$ ")[1:] {
 			command, want, _ := strings.Cut(step, "\n")
 			m := linux
@@ -45,7 +45,7 @@ func TestManual_ShareConfiguration(t *testing.T) {
 		}
 	}
 
-	watch := laptop.start(t, guideBlocks(t, "quick-start.md", "sh")[1])
+	watch := laptop.start(t, guideBlocks(t, "share-configuration.md", "sh")[1])
 	awaitFile(t, filepath.Join(laptop.dir, "blog.conf"), "theme = dark\n")
 	linux.paste(t, "echo 'theme = light' | dht put -q files/blog.conf")
 	awaitFile(t, filepath.Join(laptop.dir, "blog.conf"), "theme = light\n")
@@ -53,7 +53,7 @@ func TestManual_ShareConfiguration(t *testing.T) {
 
 	linux.paste(t, `mkdir -p go/bin && ln -s "$(command -v dht)" go/bin`)
 	linux.paste(t, "echo 'echo done > report' > report.sh && chmod +x report.sh")
-	linux.runCron(t, "quick-start.md")
+	linux.runCron(t, "share-configuration.md")
 	awaitFile(t, filepath.Join(linux.dir, "report"), "done\n")
 
 	// script provides a terminal, at which undo asks.
