@@ -34,7 +34,7 @@ The standard ~go_*~ and ~process_*~ metrics of the Prometheus Go client are expo
 | ~status~ | the node's reply, such as ~stored~, ~not-stored~, ~found~ or ~absent~ |
 | ~path~ | ~route~ between embedded NATS servers, ~nats~ to an external server, ~tcp~ directly to another node |
 | ~state~ | ~up~, ~down~, or ~idle~ if the connection has not been needed yet |
-| ~health~ | the node's [health](monitoring.md#health) |
+| ~health~ | the node's [health](../guides/monitoring.md#health) |
 | ~reason~ | of ~dht_ready~, an [error code](errors.md) or empty; otherwise that of a [refusal](applications.md#refusals) |
 | ~user~ | the name of a user; empty without a login |
 
