@@ -89,7 +89,7 @@ its exit status.
 With --output, the value of KEY is written to FILE at the start and after each
 put. That implies --current. FILE is replaced atomically, and keeps its mode and
 owner. CMD runs only after FILE has changed, and its failure is only a warning.
-For the details, see docs/reference/locks-and-watches.md.`
+For the details, see docs/guides/scripts.md.`
 
 const watchExample = `  dht watch user/
   dht watch config/ --current --values
