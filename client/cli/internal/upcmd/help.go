@@ -15,7 +15,8 @@ If the current directory has a Procfile that runs dht node, and no cluster file
 is named, the processes of the Procfile run instead; -f runs any Procfile. Like
 foreman, the command reads .env beside the Procfile, and gives each process a
 PORT (5000, 5100 and so on), which nodes ignore. At a terminal, each process's
-stdin stays open and empty.
+stdin stays open and empty. The processes run in the current directory, even if
+-f names a Procfile in another one.
 
 With NAME arguments, only those processes start. If one process exits, the
 others keep running.`
