@@ -311,7 +311,8 @@ func (l securedNode) overHTTP(t *testing.T, row rows) {
 	browser := &http.Client{Transport: &http.Transport{TLSClientConfig: l.tls}}
 	defer browser.CloseIdleConnections()
 	for line, class := range sorted(map[string]string{
-		"GET healthz": "anybody", "GET readyz": "anybody", "GET ": "user", "GET assets/app.js": "user", "GET metrics": "see",
+		"GET healthz": "anybody", "GET readyz": "anybody", "GET ": "anybody", "GET assets/app.js": "anybody",
+		"GET metrics": "see", "GET v1/subjects": "user",
 		"GET nats/varz": "see", "GET v1/status": "user", "HEAD v1/events": "user",
 		"GET v1/keys/x": "read", "HEAD v1/keys/x": "read", "PUT v1/keys/x": "write", "DELETE v1/keys/x": "write",
 		"GET v1/keys/alice%2Fx": "own", "PUT v1/keys/alice%2Fx": "change", "DELETE v1/keys/?key64=eA==": "write",

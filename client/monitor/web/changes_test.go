@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
@@ -36,18 +37,28 @@ func TestEvents_PrefixDropsNothing(t *testing.T) {
 	p := newCluster(t).page()
 	s := p.openStream("?prefix=lamp&values=20000", "")
 	const keys = 600
-	for i := range keys {
-		p.request("PUT", fmt.Sprint("/v1/keys/lamp", i), []byte(strings.Repeat("x", 20_000)))
-	}
-
-	for changes := 0; changes < keys; {
-		switch event, data, ok := s.next(); {
-		case !ok, event == "lost", event == "line":
-			t.Fatalf("after %d changes: got %q with %.200s", changes, event, data)
-		case event == "change":
-			changes++
+	changes := 0
+	readUpTo := func(n int) {
+		for changes < n {
+			switch event, data, ok := s.next(); {
+			case !ok, event == "lost", event == "line":
+				t.Fatalf("after %d changes: got %q with %.200s", changes, event, data)
+			case event == "change":
+				changes++
+			}
 		}
 	}
+
+	// On a slow disk, one pause for all puts would exceed the ten seconds after which a reader is disconnected.
+	pausedAt := time.Now()
+	for i := range keys {
+		p.request("PUT", fmt.Sprint("/v1/keys/lamp", i), []byte(strings.Repeat("x", 20_000)))
+		if time.Since(pausedAt) > 4*time.Second {
+			readUpTo(i + 1)
+			pausedAt = time.Now()
+		}
+	}
+	readUpTo(keys)
 }
 
 // TestEvents_Current sends more to a reader that is not reading than its queue and its socket hold.
