@@ -2,15 +2,15 @@
 // module of its own, so that whoever builds dht needs none of them.
 module dht/goclients
 
-go 1.26.0
+go 1.27.3
 
 require (
 	dht v0.0.0
-	github.com/bsm/redislock v0.9.4
+	github.com/bsm/redislock v0.10.0
 	github.com/go-redis/redis_rate/v10 v10.0.1
 	github.com/go-redsync/redsync/v4 v4.18.1
-	github.com/redis/go-redis/v9 v9.23.0
-	github.com/redis/rueidis v1.0.79
+	github.com/redis/go-redis/v9 v9.24.1
+	github.com/redis/rueidis v1.0.80
 )
 
 require (

@@ -6,9 +6,11 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
 import { createInterface } from 'node:readline'
 import { isDeepStrictEqual } from 'node:util'
-import { delay, headers, ServiceError } from 'nats'
+import { delay, headers } from '@nats-io/transport-node'
+import { connect as connectV2, ServiceError } from 'nats'
 import { freeAddresses } from './addresses.mjs'
 
+const library = '@nats-io/transport-node'
 const dir = process.argv[2]
 const rules = { linux: 'otherwise', mac: 'otherwise', android: 'prefix "phone/"' }
 const nodes = {}
@@ -35,7 +37,7 @@ async function start() {
 async function runExample() {
   const manual = readFileSync('../../docs/guides/nats-clients.md', 'utf8').split('## Log in')[0]
   const blocks = [...manual.matchAll(/```js\n(.*?)```/gs)].map(match => match[1])
-  const code = blocks.join('').replace("'nats'", `'${import.meta.resolve('nats')}'`)
+  const code = blocks.join('').replace(library, import.meta.resolve(library))
   writeFileSync(`${dir}/example.mjs`, `${code}export { nc, dht, list, follow }\n`)
   const printed = [], log = console.log
   console.log = (...words) => printed.push(words.join(' '))
@@ -145,12 +147,15 @@ async function check(example) {
   assert.equal((await dht('update', { key: 'visits', update: 'add', value: '2' })).value, '2')
   await assert.rejects(dht('put', { value: 'no key' }), /bad request/)
 
+  // Version 2 of the library includes a client for services.
+  const v2 = await connectV2({ servers: process.env.NATS_URL })
   let instances = 0, puts = 0
-  for await (const stats of await nc.services.client().stats('dht')) {
+  for await (const stats of await v2.services.client().stats('dht')) {
     instances++
     puts += stats.endpoints.find(endpoint => endpoint.subject === 'dht.any.put').num_requests
   }
   assert.deepEqual({ instances, puts }, { instances: 3, puts: 102 })
+  await v2.close()
 
   await checkFollow(example)
   await checkSlowLink(example)

@@ -4,9 +4,10 @@ import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, writeFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
-import { delay } from 'nats'
+import { delay } from '@nats-io/transport-node'
 import { freeAddresses } from './addresses.mjs'
 
+const library = '@nats-io/transport-node'
 const binary = `${process.argv[2]}/dht`
 const dir = mkdtempSync(`${process.argv[2]}/orders-`)
 const guide = readFileSync('../../docs/guides/event-driven.md', 'utf8')
@@ -66,7 +67,7 @@ async function startCluster() {
 
 function savePrograms() {
   for (const [, code, name] of guide.matchAll(/```js\n(\/\/ (\w+\.mjs)\n.*?)```/gs)) {
-    writeFileSync(`${dir}/${name}`, code.replace("'nats'", `'${import.meta.resolve('nats')}'`))
+    writeFileSync(`${dir}/${name}`, code.replace(library, import.meta.resolve(library)))
   }
 }
 

@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [quick, tests long, race, chaos, sim, api systems, newer, clients browser, packages, 386 arm fuzz,
+        parts: [quick, tests long, race, chaos, sim, api systems, oldest, clients browser, packages, 386 arm fuzz,
           accidents windows, search stress]
         tier: ["${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'default' }}"]
         exclude:
@@ -31,7 +31,7 @@ jobs:
     env:
       DHT_TIER: ${{ matrix.tier }}
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged # tests create their own networks and disks
     steps:
       - uses: actions/checkout@v6
@@ -39,7 +39,7 @@ jobs:
           fetch-depth: 0 # tests build the last release
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - uses: actions/cache@v5
         with:
           path: |

@@ -13,8 +13,9 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// TestMixedToolchains runs a cluster whose nodes were built with the oldest Go and with the one that DHT_NEWER_GO
-// names. A node of each build loses its disk. Then each node restarts as the other build, and so opens its files.
+// TestMixedToolchains runs a cluster whose nodes were built with the Go that DHT_OLDEST_GO names and with the
+// installed one. A node of each build loses its disk. Then each node restarts as the other build, and so opens its
+// files.
 func TestMixedToolchains(t *testing.T) {
 	t.Parallel()
 	needs.Time(t)
@@ -54,20 +55,20 @@ func TestMixedToolchains(t *testing.T) {
 	}
 }
 
-// buildWithBothToolchains builds the program with the oldest Go, and with the newer one.
+// buildWithBothToolchains builds the program with the oldest Go, and with the installed one.
 func buildWithBothToolchains(t *testing.T) (programs [2]string) {
 	t.Helper()
-	toolchain := os.Getenv("DHT_NEWER_GO")
+	toolchain := os.Getenv("DHT_OLDEST_GO")
 	if toolchain == "" {
-		needs.Missing(t, "DHT_NEWER_GO names no toolchain; .ci/run sets it")
+		needs.Missing(t, "DHT_OLDEST_GO names no toolchain; .ci/run sets it")
 	}
 
 	dir := t.TempDir()
-	programs = [2]string{filepath.Join(dir, "oldest"), filepath.Join(dir, "newer")}
-	oldest := needs.OldestGo(t, "build", "-o", programs[0], "dht")
-	newer := needs.OldestGo(t, "build", "-o", programs[1], "dht")
-	newer.Env = append(newer.Env, "GOTOOLCHAIN="+toolchain)
-	for _, build := range []*exec.Cmd{oldest, newer} {
+	programs = [2]string{filepath.Join(dir, "oldest"), filepath.Join(dir, "installed")}
+	oldest := exec.CommandContext(t.Context(), "go", "build", "-o", programs[0], "dht")
+	oldest.Env = append(os.Environ(), "GOTOOLCHAIN="+toolchain, "GOROOT=")
+	installed := needs.InstalledGo(t, "build", "-o", programs[1], "dht")
+	for _, build := range []*exec.Cmd{oldest, installed} {
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", build, err, out)
 		}

@@ -56,7 +56,7 @@ func buildClock(t *testing.T) (program string) {
 	t.Helper()
 	buildingClock.Lock()
 	defer buildingClock.Unlock()
-	root, err := needs.OldestGo(t, "env", "GOROOT").Output()
+	root, err := needs.InstalledGo(t, "env", "GOROOT").Output()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func buildClock(t *testing.T) (program string) {
 		t.Fatal(err)
 	}
 	program = filepath.Join(dir, "dht")
-	build := needs.OldestGo(t, "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", program, ".")
+	build := needs.InstalledGo(t, "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", program, ".")
 	build.Dir = "../../.."
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -8,14 +8,11 @@ import (
 	"testing"
 )
 
-// oldestGo is the version of Go that go.mod names.
-const oldestGo = "go1.26"
-
-// OldestGo returns a go command of the oldest supported version, whichever version runs the test. Without such an
-// installation on PATH, it calls [Missing].
+// InstalledGo returns a go command of the first installation on PATH that can build this module by itself. Without
+// one, it calls [Missing].
 //
 // It accepts an overlay of the standard library, which a toolchain that GOTOOLCHAIN has downloaded refuses.
-func OldestGo(t *testing.T, args ...string) *exec.Cmd {
+func InstalledGo(t *testing.T, args ...string) *exec.Cmd {
 	t.Helper()
 	command := func(path string, args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(t.Context(), path, args...)
@@ -23,14 +20,14 @@ func OldestGo(t *testing.T, args ...string) *exec.Cmd {
 		return cmd
 	}
 
-	// go test puts its own toolchain first.
+	// go test puts its own toolchain first, which may be a downloaded one.
 	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
 		path := filepath.Join(dir, "go")
-		version, err := command(path, "env", "GOVERSION").Output()
-		if err == nil && strings.HasPrefix(string(version), oldestGo+".") {
+		isDownloaded := strings.Contains(path, "toolchain@")
+		if !isDownloaded && command(path, "list", "-m").Run() == nil {
 			return command(path, args...)
 		}
 	}
-	Missing(t, "not installed:", oldestGo)
+	Missing(t, "not installed:", "the Go that go.mod names, or a newer one")
 	return nil
 }
