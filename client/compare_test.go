@@ -19,7 +19,7 @@ func TestDifferences_ReadsWhatTheListingDoesNotProve(t *testing.T) {
 		v := newView(c, WatchOptions{}, nil)
 		v.update(Change{Type: events.EventPut, Key: known.Key, Version: known.Version})
 		v.round++
-		d := v.differences(&lister{listState: listState{names: []string{"a"}, moving: tt.moving}},
+		d := v.differences(&lister{names: []string{"a"}, moving: tt.moving},
 			[]placement.Listed{{KeyInfo: known, Nodes: []int{0}, Agreed: tt.agreed}})
 		if len(d.unknown) != tt.reads || len(d.known) > 0 || len(v.unconfirmed()) != tt.reads {
 			t.Errorf("%+v: %d keys to read, %d changes, %d unconfirmed", tt, len(d.unknown), len(d.known), len(v.unconfirmed()))
@@ -31,8 +31,8 @@ func TestDifferences_ReadsWhatTheListingDoesNotProve(t *testing.T) {
 func TestDifferences_ReadsAnEmptyValue(t *testing.T) {
 	_, v := newTestMirror(t)
 	v.o.Values = 0 // otherwise every value that the listing lacks is read
-	listed := placement.Listed{KeyInfo: events.KeyInfo{Key: []byte("k")}, Nodes: []int{0}, Agreed: true}
-	d := v.differences(&lister{listState: listState{names: []string{"a"}}}, []placement.Listed{listed})
+	listed := placement.Listed{Key: []byte("k"), Nodes: []int{0}, Agreed: true}
+	d := v.differences(&lister{names: []string{"a"}}, []placement.Listed{listed})
 	if d.known != nil {
 		t.Errorf("the view takes %+v from the listing", d.known)
 	}

@@ -59,7 +59,7 @@ func TestMirror_AmongManyCatchesUpByListing(t *testing.T) {
 	dialer.cut.Store(true)
 	dialer.closeAll()
 	c.delete(writer, "old")
-	for _, key := range strings.Split("abcdefghij", "") {
+	for key := range strings.SplitSeq("abcdefghij", "") {
 		c.put(writer, key, "1")
 	}
 	dialer.cut.Store(false)

@@ -50,7 +50,7 @@ func LoadUsers(path string) (list []access.Account, err error) {
 			return nil, located(path, text, inTable(i, "name", err))
 		}
 
-		list = append(list, access.Account{User: access.User{Name: u.Name, Role: access.Role(u.Role), Keys: u.Keys},
+		list = append(list, access.Account{Name: u.Name, Role: access.Role(u.Role), Keys: u.Keys,
 			Hash: u.Password, Nkey: u.Nkey})
 	}
 	return list, nil

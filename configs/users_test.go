@@ -20,8 +20,8 @@ const hash = "$2a$04$cjbLxqXwgzDXNUYg2mYhtOq2whZ.yEgYTUlF7Q2Kq3oBbFWLJYrOi"
 func TestUsers_SavedAndLoaded(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "users.toml")
 	list := []access.Account{
-		{User: access.User{Name: "alice", Role: access.Writer, Keys: []string{"alice/"}}, Hash: hash},
-		{User: access.User{Name: "robot", Role: access.Monitor}, Nkey: "UABC"},
+		{Name: "alice", Role: access.Writer, Keys: []string{"alice/"}, Hash: hash},
+		{Name: "robot", Role: access.Monitor, Nkey: "UABC"},
 	}
 	if err := configs.SaveUsers(path, list); err != nil {
 		t.Fatal(err)
@@ -30,7 +30,7 @@ func TestUsers_SavedAndLoaded(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, list) {
 		t.Errorf("got %+v, %v; want the saved users", got, err)
 	}
-	wrong := access.Account{User: access.User{Name: "eve", Role: "king"}, Hash: hash}
+	wrong := access.Account{Name: "eve", Role: "king", Hash: hash}
 	if err := configs.SaveUsers(path, append(got, wrong)); !errors.Is(err, events.ErrConfig) {
 		t.Errorf("saving an invalid role: got %v, want ErrConfig", err)
 	}

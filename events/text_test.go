@@ -65,10 +65,10 @@ func wantAccepted(t *testing.T, message string) {
 }
 
 func TestRequests_Numbers(t *testing.T) {
-	for _, text := range strings.Fields("0 -0 7 1790000000000 9223372036854775807 null") {
+	for text := range strings.FieldsSeq("0 -0 7 1790000000000 9223372036854775807 null") {
 		wantAccepted(t, `{"expires":`+text+`}`)
 	}
-	for _, text := range strings.Fields(`-1 -9223372036854775808 9223372036854775808 18446744073709551616
+	for text := range strings.FieldsSeq(`-1 -9223372036854775808 9223372036854775808 18446744073709551616
 		00 01 -01 +1 1.0 1e3 1E3 .5 0x1 1_000 - "1" true １ ,`) {
 		wantRejected(t, `{"expires":`+text+`}`)
 	}

@@ -3,6 +3,7 @@ package restore_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -145,9 +146,7 @@ func undoAtRandom(f *fixture, random *rand.Rand) {
 			belongs = belongs || before != nil
 			if before != nil && before.value != now.value {
 				current[key] = &keyState{before.value, map[int]*keyState{step: now}}
-				for command, replaced := range before.replaced {
-					current[key].replaced[command] = replaced
-				}
+				maps.Copy(current[key].replaced, before.replaced)
 			}
 			if value := current[key].value; value != "" {
 				want[key] = value

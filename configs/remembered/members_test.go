@@ -68,7 +68,7 @@ func TestCheckIdentity_OlderDirectory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	state := remembered.State{Saved: settings.Saved{Imported: map[string]settings.User{"admin": {Hash: users[0].Hash}}}}
+	state := remembered.State{Imported: map[string]settings.User{"admin": {Hash: users[0].Hash}}}
 	if err := errors.Join(state.Save(dir), remembered.CheckIdentity(c, dir)); err != nil {
 		t.Errorf("for its own cluster: got %v, want nil", err)
 	}

@@ -49,7 +49,7 @@ func TestCreate_HostDirectories(t *testing.T) {
 	if _, err := setup.Create(dir, text); !errors.Is(err, events.ErrConfig) {
 		t.Errorf("second Create: got %v, want ErrConfig", err)
 	}
-	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Nkey: "UBOB"}
+	bob := access.Account{Name: "bob", Role: access.Reader, Nkey: "UBOB"}
 	if err := setup.AddUser(c, bob); err != nil {
 		t.Fatal(err)
 	}
@@ -142,17 +142,17 @@ func TestAddUser_NewPassword(t *testing.T) {
 		t.Fatal(err)
 	}
 	alice := access.User{Name: "alice", Role: access.Writer, Keys: []string{"alice/"}}
-	for _, login := range []access.Account{{User: alice, Nkey: "U1"}, {User: access.User{Name: "alice"}, Nkey: "U2"},
-		{User: access.User{Name: "admin"}, Nkey: "U3"}, {User: access.User{Name: "bob", Keys: []string{"b/"}}, Nkey: "U5"},
-		{User: access.User{Name: "bob", Role: access.Writer}, Nkey: "U5"}, {User: access.User{Name: "new"}, Nkey: "U4"}} {
+	for _, login := range []access.Account{{User: alice, Nkey: "U1"}, {Name: "alice", Nkey: "U2"},
+		{Name: "admin", Nkey: "U3"}, {Name: "bob", Keys: []string{"b/"}, Nkey: "U5"},
+		{Name: "bob", Role: access.Writer, Nkey: "U5"}, {Name: "new", Nkey: "U4"}} {
 		if err := setup.AddUser(c, login); err != nil {
 			t.Fatal(err)
 		}
 	}
 	got, err := configs.LoadUsers(c.UsersFile())
-	want := []access.Account{{User: access.User{Name: "admin", Role: access.Admin}, Nkey: "U3"}, {User: alice, Nkey: "U2"},
-		{User: access.User{Name: "bob", Role: access.Writer}, Nkey: "U5"},
-		{User: access.User{Name: "new", Role: access.Reader}, Nkey: "U4"}}
+	want := []access.Account{{Name: "admin", Role: access.Admin, Nkey: "U3"}, {User: alice, Nkey: "U2"},
+		{Name: "bob", Role: access.Writer, Nkey: "U5"},
+		{Name: "new", Role: access.Reader, Nkey: "U4"}}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v; %v", got, want, err)
 	}

@@ -119,7 +119,7 @@ func (c *Collection) Remove(names ...[]byte) int {
 		if i, found := c.index[string(name)]; found {
 			first = min(first, i)
 		}
-		c.logChange(change{Element: Element{Name: name}, removes: true})
+		c.logChange(change{Name: name, removes: true})
 		delete(c.index, string(name))
 	}
 

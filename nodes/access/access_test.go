@@ -105,8 +105,8 @@ func TestUsers_Login(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}
-	machine := access.Account{User: access.User{Name: "robot", Role: access.Reader}, Nkey: "UKEY"}
+	bob := access.Account{Name: "bob", Role: access.Reader, Hash: string(hash)}
+	machine := access.Account{Name: "robot", Role: access.Reader, Nkey: "UKEY"}
 	users := access.NewUsers([]access.Account{bob, machine})
 
 	for range 2 { // the second login finds the password in the cache
@@ -158,7 +158,7 @@ func TestUsers_NamesAndPasswordsStayApart(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	users := access.NewUsers([]access.Account{{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}})
+	users := access.NewUsers([]access.Account{{Name: "bob", Role: access.Reader, Hash: string(hash)}})
 	if _, err := users.Authenticate(t.Context(), "10.0.0.5:1", "bob", "right\x00right"); err != nil {
 		t.Fatalf("bcrypt no longer accepts a repeated password, which this test relies on: %v", err)
 	}
@@ -175,7 +175,7 @@ func TestUsers_VerifiedPasswordsStayCached(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}
+	bob := access.Account{Name: "bob", Role: access.Reader, Hash: string(hash)}
 	users := access.NewUsers([]access.Account{bob})
 
 	// Allocations show whether bcrypt has run.
@@ -203,7 +203,7 @@ func TestUsers_GuessingDoesNotDelayOthers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	users := access.NewUsers([]access.Account{{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}})
+	users := access.NewUsers([]access.Account{{Name: "bob", Role: access.Reader, Hash: string(hash)}})
 
 	ctx, stop := context.WithCancel(t.Context())
 	var trying sync.WaitGroup
@@ -242,8 +242,8 @@ func TestUsers_TimingDoesNotRevealNames(t *testing.T) {
 		t.Fatal(err)
 	}
 	users := access.NewUsers([]access.Account{
-		{User: access.User{Name: "alice", Role: access.Reader}, Hash: string(slow)},
-		{User: access.User{Name: "bob", Role: access.Reader}, Hash: quick}})
+		{Name: "alice", Role: access.Reader, Hash: string(slow)},
+		{Name: "bob", Role: access.Reader, Hash: quick}})
 
 	minCPU := func(name string) time.Duration {
 		minCPU := time.Hour
@@ -264,7 +264,7 @@ func TestUsers_TimingDoesNotRevealNames(t *testing.T) {
 
 // A NATS server knows a user with a key only by that key, so it needs the key to disconnect a removed user.
 func TestUsers_ReplaceReportsTheKey(t *testing.T) {
-	users := access.NewUsers([]access.Account{{User: access.User{Name: "robot", Role: access.Reader}, Nkey: "UKEY"}})
+	users := access.NewUsers([]access.Account{{Name: "robot", Role: access.Reader, Nkey: "UKEY"}})
 	if removed := users.Replace(nil); !removed["UKEY"] {
 		t.Errorf("Replace() = %v, want the key among them", removed)
 	}

@@ -15,14 +15,14 @@ func newAccount(t *testing.T, name string) (_ Account, password string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Account{User: User{Name: name, Role: Reader}, Hash: hash}, password
+	return Account{Name: name, Role: Reader, Hash: hash}, password
 }
 
 // A user without a password is checked against another user's hash, to hide that difference.
 func TestUsers_PasswordAdmitsOnlyItsUser(t *testing.T) {
 	alice, ofAlice := newAccount(t, "alice")
 	bob, ofBob := newAccount(t, "bob")
-	users := NewUsers([]Account{alice, bob, {User: User{Name: "robot", Role: Admin}, Nkey: "UKEY"}})
+	users := NewUsers([]Account{alice, bob, {Name: "robot", Role: Admin, Nkey: "UKEY"}})
 
 	for owner, password := range map[string]string{"alice": ofAlice, "bob": ofBob} {
 		for _, name := range []string{"alice", "bob", "robot"} {
@@ -92,7 +92,7 @@ func TestUsers_RemovalDuringALogin(t *testing.T) {
 func TestUsers_HoldAdmitsNobody(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		bob, password := newAccount(t, "bob")
-		users := NewUsers([]Account{bob, {User: User{Name: "robot", Role: Reader}, Nkey: "UKEY"}})
+		users := NewUsers([]Account{bob, {Name: "robot", Role: Reader, Nkey: "UKEY"}})
 		users.Hold()
 
 		if _, err := users.LogIn(t.Context(), "10.0.0.5:1", "bob", password); !errors.Is(err, ErrHeld) {

@@ -12,7 +12,7 @@ import (
 func TestUsers_WaitingLoginIsNotHashedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The hash matches no password, so only the cache can admit the login.
-		users := NewUsers([]Account{{User: User{Name: "bob", Role: Reader}, Hash: "invalid"}})
+		users := NewUsers([]Account{{Name: "bob", Role: Reader, Hash: "invalid"}})
 		if err := users.hashing.lock(t.Context(), "10.0.0.5:1"); err != nil {
 			t.Fatal(err)
 		}

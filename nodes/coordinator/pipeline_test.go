@@ -286,7 +286,7 @@ func TestBatch_SlowGetOfMovingKey(t *testing.T) {
 				n.t.Fatal(err)
 			}
 			n.Advance(quorum.MaxMovingRead + time.Millisecond)
-			(&wan{engines: engines{Cluster: n.Cluster}}).exchangeHeartbeats()
+			(&wan{Cluster: n.Cluster}).exchangeHeartbeats()
 			n.check("get", outcomes(b), "mac=42")
 		})
 	}

@@ -178,7 +178,7 @@ func deletion(n int) feed.Vote { return voteFor(events.EventDelete, n) }
 func expiry(n int) feed.Vote   { return voteFor(events.EventExpire, n) }
 
 func voteFor(t events.EventType, n int) feed.Vote {
-	return feed.Vote{Kind: feed.Write, Change: feed.Change{Type: t, Key: []byte("k"), Version: version(n)}}
+	return feed.Vote{Kind: feed.Write, Type: t, Key: []byte("k"), Version: version(n)}
 }
 
 // withKind returns v with another reason than a client's write.

@@ -13,9 +13,9 @@ import (
 func FuzzParseWrites(f *testing.F) {
 	next := events.NewClock(time.Now).Next
 	m := Message{Node: votesField, Stream: next(), Seq: 7, Streams: 2, Votes: []Vote{
-		{Change: Change{ID: next(), Type: events.EventDelete, Key: []byte("\xff"), Version: next()}},
-		{Change: Change{ID: next(), Type: events.EventPut, Key: []byte("k"), Version: next(), Expires: 1, Bytes: 20,
-			Touch: true}, Ballot: next(), Owners: 3, Sent: true},
+		{ID: next(), Type: events.EventDelete, Key: []byte("\xff"), Version: next()},
+		{ID: next(), Type: events.EventPut, Key: []byte("k"), Version: next(), Expires: 1, Bytes: 20,
+			Touch: true, Ballot: next(), Owners: 3, Sent: true},
 	}}
 	text := bytes.TrimSpace(m.Encode())
 	if got, ok := parseWrites(text); !ok || !reflect.DeepEqual(got, m) {

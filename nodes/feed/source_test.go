@@ -36,8 +36,8 @@ func (s *source) subscribe(reply, prefix string, values int) {
 }
 
 func (s *source) put(key, value string) {
-	s.Add(&feed.Vote{Change: feed.Change{ID: version(1), Version: version(1), Type: events.EventPut, Key: []byte(key),
-		Value: []byte(value), Bytes: int64(len(value))}})
+	s.Add(&feed.Vote{ID: version(1), Version: version(1), Type: events.EventPut, Key: []byte(key),
+		Value: []byte(value), Bytes: int64(len(value))})
 }
 
 const maxPayload = 1 << 20

@@ -19,14 +19,14 @@ var firstID, lastWrite, secondID = at(1), at(5), at(9)
 
 // The stores with which the box may start.
 var (
-	intact    = origin.Store{Origin: events.Origin{ID: firstID}, Newest: lastWrite}
-	restored  = origin.Store{Origin: events.Origin{ID: firstID}, Newest: at(2)}
-	created   = origin.Store{Origin: events.Origin{ID: secondID}, IsNew: true}
-	missing   = origin.Store{Origin: events.Origin{ID: secondID, Missing: secondID}, IsNew: true}
-	unaware   = origin.Store{Origin: events.Origin{ID: secondID}, Newest: at(10)} // has served without evidence
-	foundOut  = origin.Store{Origin: events.Origin{ID: secondID, Missing: lastWrite}, Newest: at(10)}
-	confirmed = origin.Store{Origin: events.Origin{Missing: secondID}, Newest: at(10)}
-	accepted  = origin.Store{Origin: events.Origin{Missing: secondID, LostUpTo: secondID}, Newest: at(10)}
+	intact    = origin.Store{ID: firstID, Newest: lastWrite}
+	restored  = origin.Store{ID: firstID, Newest: at(2)}
+	created   = origin.Store{ID: secondID, IsNew: true}
+	missing   = origin.Store{ID: secondID, Missing: secondID, IsNew: true}
+	unaware   = origin.Store{ID: secondID, Newest: at(10)} // has served without evidence
+	foundOut  = origin.Store{ID: secondID, Missing: lastWrite, Newest: at(10)}
+	confirmed = origin.Store{Missing: secondID, Newest: at(10)}
+	accepted  = origin.Store{Missing: secondID, LostUpTo: secondID, Newest: at(10)}
 )
 
 var ranBefore = origin.LastRun{IsRecorded: true, Epoch: 1}

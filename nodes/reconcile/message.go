@@ -124,7 +124,7 @@ func Fit(entries []Entry, bytes int) int {
 
 // EntryOf returns the entry for an owner's answer to a get.
 func EntryOf(key []byte, a *events.Answer) Entry {
-	e := Entry{Record: events.Record{Key: key}}
+	e := Entry{Key: key}
 	switch {
 	case a.Code != "":
 		e.State = Skipped

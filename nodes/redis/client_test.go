@@ -39,7 +39,7 @@ func TestClient_Reply(t *testing.T) {
 					v.send(command + "\r\n")
 				}
 			}
-			for _, want := range strings.Split(tt.want, "|") {
+			for want := range strings.SplitSeq(tt.want, "|") {
 				if got := strings.ReplaceAll(v.reply(), "\r\n", " "); !strings.HasPrefix(got, want) {
 					t.Errorf("%s: got %q, want %s", tt.send, got, want)
 				}

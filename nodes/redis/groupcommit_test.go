@@ -275,7 +275,7 @@ func TestGroupCommit_KeepsMessagesAndNotifications(t *testing.T) {
 	connect(t, s.addr("mac")).wantPipeline("DEL l => :1", "PUBLISH news last => :1")
 
 	for v, messages := range map[*rawClient]string{listener: "set del set del set del set del", subscriber: "first second last"} {
-		for _, want := range strings.Fields(messages) {
+		for want := range strings.FieldsSeq(messages) {
 			if got := bulks(v.reply())[2]; got != want {
 				t.Fatalf("got the message %q, want %q", got, want)
 			}

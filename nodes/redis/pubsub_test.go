@@ -72,7 +72,7 @@ func (w *fakeBus) notify(e events.Event) {
 	defer w.mu.Unlock()
 	w.votes++
 	voter := fmt.Sprint(w.votes) // these events name no node, and each owner sends one per change
-	vote := feed.Vote{Change: feed.Change{Type: e.Type, Key: bytes.Clone(e.Key), Version: e.Version, Node: voter},
+	vote := feed.Vote{Type: e.Type, Key: bytes.Clone(e.Key), Version: e.Version, Node: voter,
 		Owners: int(w.copies)}
 	for _, f := range w.watch {
 		f.Receive(&feed.Message{Votes: []feed.Vote{vote}}, 0, 0)

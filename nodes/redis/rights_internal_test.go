@@ -8,7 +8,7 @@ import (
 
 // The connection would otherwise keep what only nodes may do, although its user is no node any more.
 func TestSession_PeerAdoptsNoOtherRights(t *testing.T) {
-	if (&session{peer: true}).canAdopt(&access.Account{User: access.User{Role: access.Reader}}) {
+	if (&session{peer: true}).canAdopt(&access.Account{Role: access.Reader}) {
 		t.Error("a node's connection goes on under another role")
 	}
 }

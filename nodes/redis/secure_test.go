@@ -58,7 +58,7 @@ func requireLogins(t *testing.T, o *redistest.Options) *tls.Config {
 
 func logins(hash string, roles ...access.Role) (list []access.Account) {
 	for _, role := range roles {
-		list = append(list, access.Account{User: access.User{Name: string(role), Role: role}, Hash: hash})
+		list = append(list, access.Account{Name: string(role), Role: role, Hash: hash})
 	}
 	return list
 }

@@ -52,7 +52,7 @@ func (u *changingUser) rehash() {
 }
 
 func (u *changingUser) set(role access.Role, keys ...string) {
-	alice := access.Account{User: access.User{Name: "alice", Role: role, Keys: keys}, Hash: u.hash}
+	alice := access.Account{Name: "alice", Role: role, Keys: keys, Hash: u.hash}
 	u.users.Replace(append(logins(u.hash, access.Admin), alice))
 }
 

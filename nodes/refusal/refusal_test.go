@@ -22,7 +22,7 @@ func newLoggedLedger() (*Ledger, *strings.Builder) {
 func TestLedger_CountsAndLogsUntilADayIsQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, log := newLoggedLedger()
-		for _, name := range strings.Fields("LLEN LPUSH LPOP RPUSH RPOP RPOP") {
+		for name := range strings.FieldsSeq("LLEN LPUSH LPOP RPUSH RPOP RPOP") {
 			l.Add("jobs", "client", Refusal{Reason: Unsupported, Command: name})
 			time.Sleep(Recent - time.Second)
 		}
@@ -98,7 +98,7 @@ func TestProblem_NamesWhatIsFrequentNow(t *testing.T) {
 	}
 	add(200, "fixed")
 	add(50, "main")
-	for _, rare := range strings.Fields("a b c") {
+	for rare := range strings.FieldsSeq("a b c") {
 		add(1, rare)
 	}
 

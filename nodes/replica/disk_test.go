@@ -202,13 +202,11 @@ func TestInfo_DiskFailsWhileTheReportIsMade(t *testing.T) {
 	b := newDiskFixture(t, cluster(1, 1))
 	var diskErr error
 	n, err := replica.New(replica.Options{Map: b.Map(), Name: "linux", Store: b.store,
-		Clock: events.NewClock(func() time.Time { return b.now }),
-		Reports: replica.Reports{
-			CheckStore: func() error { return diskErr },
-			Health: func() error {
-				diskErr = events.ErrReadOnly
-				return diskErr
-			},
+		Clock:      events.NewClock(func() time.Time { return b.now }),
+		CheckStore: func() error { return diskErr },
+		Health: func() error {
+			diskErr = events.ErrReadOnly
+			return diskErr
 		},
 	})
 	b.must(err)

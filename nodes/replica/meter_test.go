@@ -96,12 +96,10 @@ func TestMeter_CountsEveryPut(t *testing.T) {
 func TestMeter_ExcludesPings(t *testing.T) {
 	var observed []string
 	n := singleNode(t, Options{Clock: events.NewClock(time.Now),
-		Listeners: Listeners{
-			Observe: func(_ events.Op, reqs []events.Request, _ []events.Answer, _ time.Duration) {
-				for i := range reqs {
-					observed = append(observed, string(reqs[i].Key))
-				}
-			},
+		Observe: func(_ events.Op, reqs []events.Request, _ []events.Answer, _ time.Duration) {
+			for i := range reqs {
+				observed = append(observed, string(reqs[i].Key))
+			}
 		},
 	})
 	answered := 0

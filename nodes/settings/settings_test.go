@@ -32,7 +32,7 @@ func exchange(t *testing.T, a, b *settings.Store) {
 func file(users ...string) (list []access.Account) {
 	for _, u := range users {
 		f := strings.Split(u, ":")
-		list = append(list, access.Account{User: access.User{Name: f[0], Role: access.Role(f[1])}, Hash: f[2]})
+		list = append(list, access.Account{Name: f[0], Role: access.Role(f[1]), Hash: f[2]})
 	}
 	return list
 }
@@ -89,7 +89,7 @@ func TestStore_LaterChangeWinsWithSlowClock(t *testing.T) {
 func TestStore_SurvivesIndentedJSON(t *testing.T) {
 	s := storeAt(1)
 	importFile(t, s, settings.UsersFile{Accounts: file("admin:admin:0")})
-	s.SetUser(access.Account{User: access.User{Name: "alice", Role: access.Writer, Keys: []string{"<a>/"}}, Hash: "1"})
+	s.SetUser(access.Account{Name: "alice", Role: access.Writer, Keys: []string{"<a>/"}, Hash: "1"})
 	s.RemoveUser("bob")
 	text, err := json.MarshalIndent(s.Saved(), "", "  ")
 	if err != nil {

@@ -30,7 +30,7 @@ func userOf(a access.Account) User { return User{a.Role, a.Keys, a.Hash, a.Nkey}
 
 // Account returns the account of u under a name.
 func (u User) Account(name string) access.Account {
-	return access.Account{User: access.User{Name: name, Role: u.Role, Keys: u.Keys}, Hash: u.Hash, Nkey: u.Nkey}
+	return access.Account{Name: name, Role: u.Role, Keys: u.Keys, Hash: u.Hash, Nkey: u.Nkey}
 }
 
 // retirement is why credentials are no longer valid.

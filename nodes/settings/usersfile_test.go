@@ -154,7 +154,7 @@ func TestImportUsers_Limit(t *testing.T) {
 	}
 	student := func(i int) access.Account {
 		name := fmt.Sprint("student-", i)
-		return access.Account{User: access.User{Name: name, Role: access.Writer, Keys: []string{name + "/"}}, Hash: hash}
+		return access.Account{Name: name, Role: access.Writer, Keys: []string{name + "/"}, Hash: hash}
 	}
 	withStudents := func(n int) settings.UsersFile {
 		f := revision(0, "admin:admin:0")

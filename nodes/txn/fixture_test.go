@@ -155,7 +155,7 @@ func commands(list string) []string {
 
 // keys splits a list such as "a b".
 func keys(list string) (all [][]byte) {
-	for _, key := range strings.Fields(list) {
+	for key := range strings.FieldsSeq(list) {
 		all = append(all, []byte(key))
 	}
 	return all

@@ -92,7 +92,7 @@ func TestPin_ManyBusyKeys(t *testing.T) {
 		atOneAndThreeCopies(t, owners, func(t *testing.T, f *fixture) {
 			f.RunClock()
 			var busy []string
-			for _, owner := range strings.Fields(owners) {
+			for owner := range strings.FieldsSeq(owners) {
 				busy = append(busy, strings.Fields(numbered(owner, 3*maxHeld))...)
 			}
 

@@ -113,7 +113,7 @@ func TestBackup_HasUsersAndRevocations(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		s.SetUser(access.Account{User: access.User{Name: "alice", Role: access.Reader}, Hash: hash})
+		s.SetUser(access.Account{Name: "alice", Role: access.Reader, Hash: hash})
 		return s.RevokeKey("old", "1234")
 	}); err != nil {
 		t.Fatal(err)

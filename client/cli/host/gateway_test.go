@@ -429,8 +429,8 @@ func TestGateway_RightsAreRechecked(t *testing.T) {
 	config.Users = t.TempDir() + "/users.toml"
 	saveBob := func(keys ...string) {
 		const hash = "$2a$04$abcdefghijklmnopqrstuuabcdefghijklmnopqrstuvwxyz01234"
-		bob := access.Account{User: access.User{Name: "bob", Role: access.Reader, Keys: keys}, Hash: hash}
-		admin := access.Account{User: access.User{Name: "admin", Role: access.Admin}, Hash: hash}
+		bob := access.Account{Name: "bob", Role: access.Reader, Keys: keys, Hash: hash}
+		admin := access.Account{Name: "admin", Role: access.Admin, Hash: hash}
 		if err := configs.SaveUsers(config.UsersFile(), []access.Account{admin, bob}); err != nil {
 			t.Fatal(err)
 		}

@@ -18,7 +18,7 @@ func TestUsersFile_EditBeforeSavedRemoval(t *testing.T) {
 	saved := filepath.Join(t.TempDir(), "settings.json")
 	edit := func() error {
 		_, hash, err := access.NewPassword()
-		alice := access.Account{User: access.User{Name: "alice", Role: access.Reader}, Hash: hash}
+		alice := access.Account{Name: "alice", Role: access.Reader, Hash: hash}
 		return errors.Join(err, configs.SaveUsers(f.path, []access.Account{alice}))
 	}
 	err := errors.Join(edit(), f.open(saved), edit(), os.Chtimes(f.path, time.Time{}, time.Now().Add(-time.Hour)))

@@ -19,7 +19,7 @@ func syntaxError(raw []byte) error {
 	}
 
 	at := min(max(int(syntaxErr.Offset)-1, 0), len(raw)-1)
-	for at > 0 && !utf8.RuneStart(raw[at]) { // Go 1.27 reports the last byte of a character
+	for at > 0 && !utf8.RuneStart(raw[at]) { // the offset is that of the last byte of a character
 		at--
 	}
 	cause := describeSyntaxError(raw, at, syntaxErr.Error())

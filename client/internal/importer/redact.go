@@ -32,12 +32,12 @@ func describeFirstRune(text []byte) string {
 
 // unmarshalError replaces an error of encoding/json that quotes the input. It returns other errors unchanged.
 func unmarshalError(err error) error {
-	// Go 1.27 wraps this error in an UnmarshalTypeError.
+	// This comes first, because an UnmarshalTypeError wraps it.
 	if corrupt, ok := errors.AsType[base64.CorruptInputError](err); ok {
 		return corrupt
 	}
 	if mismatch, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && mismatch.Field != "" {
-		name, _, _ := strings.Cut(mismatch.Field, ".") // Go 1.27 appends the index of an element
+		name, _, _ := strings.Cut(mismatch.Field, ".") // without the index of an element
 		return fmt.Errorf("the field %q has the wrong type, or is out of range", strings.ToLower(name))
 	}
 

@@ -150,8 +150,8 @@ func TestEvents_UserIsRemoved(t *testing.T) {
 	t.Parallel()
 	hash, err := bcrypt.GenerateFromPassword([]byte("right"), bcrypt.MinCost)
 	must(t, err)
-	bob := access.Account{User: access.User{Name: "bob", Role: access.Reader}, Hash: string(hash)}
-	eve := access.Account{User: access.User{Name: "eve", Role: access.Reader}, Hash: string(hash)}
+	bob := access.Account{Name: "bob", Role: access.Reader, Hash: string(hash)}
+	eve := access.Account{Name: "eve", Role: access.Reader, Hash: string(hash)}
 	users := access.NewUsers([]access.Account{bob, eve})
 	var backend web.Backend
 	open := newCluster(t).page(func(b *web.Backend) { backend = *b })

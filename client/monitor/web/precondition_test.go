@@ -115,7 +115,7 @@ func bodyOf(method string) []byte {
 
 // headers reads "NAME: VALUE; NAME: VALUE".
 func headers(text string) (pairs []string) {
-	for _, line := range strings.Split(text, "; ") {
+	for line := range strings.SplitSeq(text, "; ") {
 		name, value, _ := strings.Cut(line, ": ")
 		pairs = append(pairs, name, value)
 	}

@@ -29,7 +29,7 @@ func (s *sortedKeys) page(_ context.Context, l client.Listing) (p client.Page, _
 		if p.More = len(p.Keys) == l.Limit; p.More {
 			break
 		}
-		p.Keys = append(p.Keys, client.Key{KeyInfo: events.KeyInfo{Key: []byte(key)}})
+		p.Keys = append(p.Keys, client.Key{Key: []byte(key)})
 		s.fetched++
 	}
 	return p, nil

@@ -3,13 +3,12 @@ package replay
 import (
 	"testing"
 
-	"dht/events"
 	"dht/nodes/history"
 )
 
 func TestBudget_BaselineHasOneRecordOfEachKeptKey(t *testing.T) {
 	line := func(key string, size int) history.Line {
-		return history.Line{Record: events.Record{Key: []byte(key)}, Size: size}
+		return history.Line{Key: []byte(key), Size: size}
 	}
 	b := newBudget(1<<20, 1)
 	b.admit([]history.Line{line("kept", 1)})

@@ -51,8 +51,8 @@ func TestScenario_WriteAndDeleteBeforeCrash(t *testing.T) {
 	unmarked := history.Interval{Earliest: at - 10_000, Latest: at + 60_000}
 	key := []byte("k")
 	lines := []history.Line{
-		{Interval: unmarked, Size: 1, Record: events.Record{Key: key, Value: []byte("v"), Version: events.Version{1}}},
-		{Interval: unmarked, Record: events.Record{Key: key, Deleted: true, Version: events.Version{2}}},
+		{Interval: unmarked, Size: 1, Key: key, Value: []byte("v"), Version: events.Version{1}},
+		{Interval: unmarked, Key: key, Deleted: true, Version: events.Version{2}},
 	}
 	m := events.Cluster{Name: "test", Epoch: 1, Copies: 1, Nodes: []events.Member{{Name: "a", Rule: "otherwise"}}}
 	cluster := replay.Cluster{Nodes: []string{"a"}, Query: func(string, history.Query) (history.Page, error) {

@@ -64,7 +64,7 @@ func TestIsPrivate(t *testing.T) {
 	public := "192.0.2.1 172.32.0.1 100.63.255.255 100.128.0.0 2001:db8::1 ::ffff:192.0.2.1"
 
 	for want, list := range map[bool]string{true: private, false: public} {
-		for _, ip := range strings.Fields(list) {
+		for ip := range strings.FieldsSeq(list) {
 			client := net.TCPAddrFromAddrPort(netip.AddrPortFrom(netip.MustParseAddr(ip), 1))
 			if got := IsPrivate(client); got != want {
 				t.Errorf("IsPrivate(%s) = %v", client, got)

@@ -124,7 +124,7 @@ func (ws *weights) cutsFor(limit int64) history.Cuts {
 	var all branch
 	for scope, sums := range ws.byScope {
 		for name, w := range sums {
-			all.include(leaf{Cut: history.Cut{Name: []byte(name), Scope: history.Scope(scope)}, weight: *w})
+			all.include(leaf{Name: []byte(name), Scope: history.Scope(scope), weight: *w})
 		}
 	}
 	slices.SortStableFunc(all.leaves, func(a, b leaf) int { return bytes.Compare(a.Name, b.Name) })

@@ -144,8 +144,8 @@ func TestOpen_StopsPreviousWriter(t *testing.T) {
 func TestOpen_AnotherOwner(t *testing.T) {
 	conn := serve(t)
 	open(t, conn, "linux", store.Options{}).Close()
-	o := stream.Options{Conn: conn, Subjects: events.NewSubjects(""), Options: store.Options{
-		Owner: store.Owner{Cluster: "three", Node: "linux", Map: events.MapID{Epoch: 1, Hash: 0xdef}}}}
+	o := stream.Options{Conn: conn, Subjects: events.NewSubjects(""),
+		Owner: store.Owner{Cluster: "three", Node: "linux", Map: events.MapID{Epoch: 1, Hash: 0xdef}}}
 	if _, err := stream.Open(t.Context(), o); !errors.Is(err, events.ErrWrongFolder) {
 		t.Errorf("got %v, want %v", err, events.ErrWrongFolder)
 	}

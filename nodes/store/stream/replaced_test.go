@@ -38,8 +38,8 @@ func options(t *testing.T) Options {
 		t.Fatal(err)
 	}
 	t.Cleanup(conn.Close)
-	return Options{Conn: conn, Subjects: events.NewSubjects(""), Options: store.Options{
-		Owner: store.Owner{Cluster: "three", Node: "linux", Map: events.MapID{Epoch: 1, Hash: 0xabc}}}}
+	return Options{Conn: conn, Subjects: events.NewSubjects(""),
+		Owner: store.Owner{Cluster: "three", Node: "linux", Map: events.MapID{Epoch: 1, Hash: 0xabc}}}
 }
 
 func open(t *testing.T, o Options) (*Journal, *storetest.Harness) {

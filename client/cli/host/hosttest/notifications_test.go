@@ -171,7 +171,7 @@ func TestKeyspaceNotifications_ExpiryWithoutLoss(t *testing.T) {
 		} {
 			time.Sleep(step.pause)
 			writer.do(strings.Split(step.commands, ";")...)
-			for _, want := range strings.Fields(step.events) {
+			for want := range strings.FieldsSeq(step.events) {
 				if _, got := subscriber.read(); got != want {
 					t.Errorf("%s causes the event %s, want %s", step.commands, got, want)
 				}

@@ -24,12 +24,12 @@ func slowAtTimes(_ context.Context, i int) error {
 }
 
 func TestWriteLatencies(t *testing.T) {
-	b := benchmark{Load: bench.Load{Callers: 1, Count: 1000}, bytes: 100, rounds: 2}
+	b := benchmark{Callers: 1, Count: 1000, bytes: 100, rounds: 2}
 	var list []series
 	synctest.Test(t, func(t *testing.T) {
 		for _, op := range []bench.Op{bench.Put, bench.Get} {
 			for _, name := range []string{selfName, "<raw>"} {
-				s := series{op: op, target: target{name: name}}
+				s := series{op: op, name: name}
 				for range b.rounds {
 					s.rounds = append(s.rounds, b.Run(t.Context(), slowAtTimes, nil))
 				}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"dht/client"
 	"dht/client/bench"
@@ -55,9 +56,9 @@ func clusterTarget(ctx context.Context, a *app.App) ([]target, error) {
 
 // closeAll closes the targets in reverse order, because later ones may depend on earlier ones.
 func closeAll(list []target) (err error) {
-	for i := len(list) - 1; i >= 0; i-- {
-		if list[i].close != nil {
-			err = errors.Join(err, list[i].close())
+	for _, t := range slices.Backward(list) {
+		if t.close != nil {
+			err = errors.Join(err, t.close())
 		}
 	}
 	return err

@@ -66,7 +66,7 @@ func TestRemoval_Complete(t *testing.T) {
 
 func TestRemoval_CompleteKeepsWhatIsNamed(t *testing.T) {
 	before := withRules(t, 3, paper)
-	r := removal{node: "c", edits: edits{copies: 1, rules: ruleChanges{"a": "md5 % 4 == 0"}}}
+	r := removal{node: "c", copies: 1, rules: ruleChanges{"a": "md5 % 4 == 0"}}
 	named, _ := r.applyTo(before)
 	if full, heir := r.complete(before, named); !reflect.DeepEqual(full, r) || heir != "" {
 		t.Errorf("got %+v and the heir %q, want %+v", full, heir, r)
@@ -77,7 +77,7 @@ func TestDrainCommand_KeepsTheFlags(t *testing.T) {
 	const want = "dht drain c --copies 2 --rule 'b=md5 % 1 == 0' --if-epoch 4 --now --lose-keys " +
 		"--keep-access --dry-run --yes"
 	o := changeOptions{ifEpoch: 4, noWait: true, loseKeys: true, keepAccess: true, dryRun: true, yes: true}
-	r := removal{node: "c", edits: edits{copies: 2, rules: ruleChanges{"b": "md5 % 1 == 0"}}}
+	r := removal{node: "c", copies: 2, rules: ruleChanges{"b": "md5 % 1 == 0"}}
 	if got := o.drainCommand(r); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -104,7 +104,7 @@ func TestCheckFewerCopies(t *testing.T) {
 		{3, 2, phone + threeEqual, "down up up up", true},
 	} {
 		before := withRules(t, tt.copies, tt.rules)
-		_, _, after := completed(t, before, removal{node: "c", edits: edits{copies: tt.newCopies}})
+		_, _, after := completed(t, before, removal{node: "c", copies: tt.newCopies})
 		if err := checkFewerCopies(inStates(before, tt.states), before, after); (err != nil) != tt.refused {
 			t.Errorf("%+v: got %v", tt, err)
 		}

@@ -28,7 +28,7 @@ func newWriterFixture(t *testing.T) *writerFixture {
 
 	f := &writerFixture{t: t}
 	a := &app.App{Out: term.New(io.Discard), Err: term.New(&f.stderr)}
-	f.fileWriter = &fileWriter{handler: handler{app: a}, file: file}
+	f.fileWriter = &fileWriter{app: a, file: file}
 	return f
 }
 

@@ -46,7 +46,7 @@ func TestReconnect_RejectsARevokedKey(t *testing.T) {
 		}
 	})
 
-	q := nodeQuery{a: &app.App{Flags: app.Flags{ConfigFile: c.File, Timeout: time.Minute}}, config: c}
+	q := nodeQuery{a: &app.App{ConfigFile: c.File, Timeout: time.Minute}, config: c}
 	_, _, err = q.status(t.Context(), l.Addr().String())
 	l.Close()
 	serving.Wait()
