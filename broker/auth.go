@@ -70,7 +70,8 @@ func (a *authenticator) Check(c server.ClientAuthentication) bool {
 		return false
 	}
 
-	c.RegisterUser(&server.User{Username: sent.Username, Permissions: &server.Permissions{
+	// The server has the name already. It would write it to sent again, which a reload may be reading.
+	c.RegisterUser(&server.User{Permissions: &server.Permissions{
 		Publish:   &server.SubjectPermission{Allow: perms.Publish},
 		Subscribe: &server.SubjectPermission{Allow: perms.Subscribe},
 	}})
