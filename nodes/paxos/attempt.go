@@ -99,8 +99,8 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 	}
 
 	// A value that is absent or has expired is stored as a tombstone, because an answer may report it absent. One that
-	// has just expired under an intent is not: no request has read it, and watchers would take a tombstone for a delete.
-	// The owners announce its expiry, which they would omit for an older one that is soon replaced.
+	// has just expired under an intent is not: no request has read it, and watchers would take a tombstone for a
+	// delete. The owners announce its expiry, which they would omit for an older one that is soon replaced.
 	result.replacesIntent = changes && base.IsIntent()
 	liveAt := e.now
 	if result.replacesIntent {
