@@ -21,6 +21,13 @@ func (n *Node) describe(info *events.Info) {
 		info.SetAside = n.journal.remainingSetAside()
 	}
 
+	// The node still answers while it shuts down. A drain that took it for serving would wait for its keys.
+	select {
+	case <-n.journal.Failed():
+		info.Unavailable = true
+	default:
+	}
+
 	age, _ := retention(n.settings, n.config)
 	info.History = n.journal.HistoryStatus()
 	info.History.KeepMS = age.Milliseconds() // also if the journal cannot keep any
@@ -51,14 +58,7 @@ func (n *Node) handleProbe([]byte) ([]byte, error) {
 	view := n.node.Members().View()
 	maps := append([]*placement.Map{view.Map}, view.EarlierInUse()...)
 	n.journal.Probe(mayHaveLastCopy(n.self.Name, n.node.Info().Down, maps))
-
-	info := n.node.Info()
-	select {
-	case <-n.journal.Failed():
-		info.Unavailable = true // it is about to exit
-	default:
-	}
-	return events.EncodeInfo(info)
+	return events.EncodeInfo(n.node.Info())
 }
 
 // mayHaveLastCopy reports whether some write may be only on the named node, and on nodes that are down. A write is on

@@ -44,8 +44,8 @@ func TestNode_ReadOnlyDisk(t *testing.T) {
 			!strings.Contains(text, `"unready":"node is read-only`) {
 			t.Errorf("status: %d %s; want read-only", status, text)
 		}
-		if !node.node.Info().Unwritable {
-			t.Error("the node does not report that its disk is unwritable")
+		if info := node.node.Info(); !info.Unwritable || info.Unavailable {
+			t.Errorf("unwritable = %v, unavailable = %v; want only the first", info.Unwritable, info.Unavailable)
 		}
 		select {
 		case err := <-node.Failed():
@@ -59,6 +59,20 @@ func TestNode_ReadOnlyDisk(t *testing.T) {
 	checkReadOnly()
 	node = openOne(t, dir)
 	checkReadOnly()
+}
+
+// A node whose sync has failed answers until it has shut down. A drain must not count on it for that moment.
+func TestNode_FailedDiskIsUnavailable(t *testing.T) {
+	node := openOne(t, t.TempDir())
+	defer node.Close()
+	if node.Info().Unavailable {
+		t.Fatal("a healthy node reports that it is unavailable")
+	}
+
+	node.journal.Fail(syscall.EIO)
+	if !node.Info().Unavailable {
+		t.Error("the node does not report that it is unavailable")
+	}
 }
 
 // mountDisk mounts a small new file system and returns its mount point.
