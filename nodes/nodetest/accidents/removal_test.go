@@ -3,6 +3,7 @@
 package accidents_test
 
 import (
+	"bytes"
 	"encoding/json"
 	"fmt"
 	"maps"
@@ -15,6 +16,7 @@ import (
 	"testing"
 
 	"dht/nodes/nodetest/needs"
+	"dht/nodes/store/segment"
 )
 
 // joined is a cluster of three machines that was made by tokens. The third one is to be removed.
@@ -278,6 +280,15 @@ func injectIntoSyncs(node *process, fault string) {
 	}
 }
 
+// awaitTrim waits until the node has removed the padding from its journal. That is the last sync that a write causes.
+func (m *machine) awaitTrim() {
+	needs.Until(m.t, m.name+" trims its journal", func() bool {
+		text, err := os.ReadFile(filepath.Join(m.dataDir(), segment.Name(1)))
+		check(m.t, err)
+		return bytes.HasSuffix(text, []byte("\n"))
+	})
+}
+
 // The trial write before a change of the map finds a disk that fails or hangs.
 func TestProbe_BadDisk(t *testing.T) {
 	needs.Time(t)
@@ -291,6 +302,7 @@ func TestProbe_BadDisk(t *testing.T) {
 		m.startNode(nil)
 		m.awaitReady()
 		m.dht("put", "k", "value").succeed()
+		m.awaitTrim()
 		injectIntoSyncs(m.node(), "error=EIO")
 
 		output := m.dht("apply", "--rule", m.name+"=otherwise weight 2", "--dry-run").succeed()
