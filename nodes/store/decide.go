@@ -68,7 +68,7 @@ func (c *committer) change(i int) error {
 	if current.Corrupt && next.Known() {
 		c.dropUntrusted(i, next.Version)
 	}
-	c.add(i, current.Version, next)
+	c.add(i, &current, next)
 	return nil
 }
 
@@ -144,8 +144,8 @@ func (c *committer) dropUntrusted(i int, healed events.Version) {
 	if r == 0 {
 		return
 	}
-	if left := j.index.Head(key, r).Version; left.Compare(healed) > 0 {
-		c.add(i, left, events.Record{})
+	if left := j.index.Head(key, r); left.Version.Compare(healed) > 0 {
+		c.add(i, &left, events.Record{})
 	}
 }
 
@@ -177,14 +177,22 @@ func (c *committer) current(i int) (events.Record, error) {
 }
 
 // add appends the record next to the batch, for change i. If next has no version, add appends an entry that drops the
-// key instead. That entry carries the version current.
-func (c *committer) add(i int, current events.Version, next events.Record) {
-	key := c.lookup.changes[i].Key
-	e := Entry{Record: normal(key, next), hash: c.lookup.hashes[i], ref: c.lookup.refs[i],
-		Atomic: c.lookup.changes[i].Atomic}
+// key instead. That entry carries the version of current.
+func (c *committer) add(i int, current *events.Record, next events.Record) {
+	change := &c.lookup.changes[i]
+	key := change.Key
+	e := Entry{
+		Record:    normal(key, next),
+		Atomic:    change.Atomic,
+		unlocks:   current.IsIntent(),
+		writeBack: change.WriteBack,
+		hash:      c.lookup.hashes[i],
+		ref:       c.lookup.refs[i],
+	}
+
 	if !next.Known() {
 		e.Dropped = true
-		e.Record = events.Record{Key: key, Version: current}
+		e.Record = events.Record{Key: key, Version: current.Version}
 	}
 	if !e.Record.Version.IsZero() { // else there is nothing to drop
 		c.batch.add(e)

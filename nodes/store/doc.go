@@ -35,8 +35,8 @@
 //
 // A full disk (no space, over quota, file too large) makes the journal read-only. The partial write is undone durably
 // before anything else is written, reads continue, and the journal checks for space once a second. With
-// [Options.SpareSpace], deletes and writes of node.json still succeed and merges free their space; values are
-// refused until the spare space is restored.
+// [Options.SpareSpace], deletes, releases of locks and writes of node.json still succeed and merges free their space;
+// values are refused until the spare space is restored.
 //
 // The journal is also read-only when the system remounts the disk read-only. A start on such a disk, or with
 // [Options.ReadOnly], serves the existing records. Without a free file descriptor the active segment keeps growing,

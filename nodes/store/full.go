@@ -16,7 +16,10 @@ import (
 // [spareSpace]. When a write does not fit, [displacingHistory] first deletes history to make room. After that:
 //
 //   - Values are refused unless the spare space has its full size. f.full holds the reason for as long as they are.
-//   - Tombstones may use the spare space, except for what a merge needs.
+//     The lock of a transaction is a value, and adds the space for its release to that size.
+//   - Write-backs may use what is kept for transactions, except for what the current locks need.
+//   - Tombstones may use the spare space, except for what those locks and a merge need.
+//   - The records that replace a lock may use it too, because the key cannot be read until they are stored.
 //   - Merges may use all of it, and so may notes, which are writes of node.json.
 //
 // f.lines holds the batch that is being appended, as [files.encode] has encoded it.
@@ -26,8 +29,11 @@ var errDiskFull = errors.New("the disk is full; deletes still work, and free spa
 
 // spareSize returns the size that the spare space must have before n more bytes are appended.
 func (f *files) spareSize(n int) int64 {
-	return spareFor(max(f.largest.Load(), f.active.End+int64(n)))
+	return spareFor(max(f.largest.Load(), f.active.End+int64(n))) + f.lockSpace.Load()
 }
+
+// sealedSpareSize is like spareSize, without regard to the active segment. Any goroutine may call it.
+func (f *files) sealedSpareSize() int64 { return spareFor(f.largest.Load()) + f.lockSpace.Load() }
 
 // measureSealed sets f.largest to the size of the largest segment other than the last, which takes the appends. The
 // journal's mu must be held.
@@ -99,21 +105,30 @@ func (f *files) appendValues(batch []Entry) error {
 	}
 }
 
-// appendDeletes appends a batch of tombstones. If the disk is full and they would use up the space that a merge needs,
-// it merges first.
-func (f *files) appendDeletes(batch []Entry) error {
+// appendUsingSpare appends a batch of a rank above [rankValue]. If the disk is full and the batch would use up the space
+// that others need, it merges first.
+func (f *files) appendUsingSpare(batch []Entry, rank spaceRank) error {
 	if f.full == nil {
+		_ = f.spare.fill(f.spareSize(0)) // a write-back may be a lock
 		if err := displacingHistory(f.journal.archive, func() error { return f.active.Append(f.lines) }); !noSpace(err) {
 			return err
 		}
 		f.full = errDiskFull
 	}
 
-	// The disk is full. The batch may use the spare space down to floor, which leaves enough for a merge and a note.
+	// The disk is full. No batch may use the last bytes of the spare space, which are for a note and for releases.
+	lowest := int64(noteSpace)
+	if rank != rankRelease {
+		lowest += f.releaseSpace(batch)
+	}
+
 	for {
 		merges := f.merger.merges.Load()
 		_ = f.spare.fill(f.spareSize(0)) // take back what merges have freed
-		floor := f.mergeSpace() + noteSpace
+		floor := lowest + f.mergeSpace()
+		if rank == rankWriteBack { // it frees nothing, so it must leave the space for deletes
+			floor = lowest + spareFor(max(f.largest.Load(), f.active.End))
+		}
 		err := f.appendAbove(floor, batch)
 		if !noSpace(err) {
 			return err
@@ -128,15 +143,14 @@ func (f *files) appendDeletes(batch []Entry) error {
 			continue
 		}
 
-		// No merge was possible. If the spare space still covers floor, keep it for a later merge.
+		// No merge was possible. If the spare space still covers floor, keep it for a later merge. Otherwise there is no
+		// point in keeping it, and tombstones are the only chance to shrink a segment enough to merge it.
 		_ = f.spare.fill(f.spareSize(0))
-		if f.spare.size.Load() >= floor {
+		coversMerge := f.spare.size.Load() >= floor
+		if rank == rankWriteBack || rank == rankDelete && coversMerge {
 			return err // the batch is too large
 		}
-
-		// The spare space is already too small for a merge, so there is no point in keeping it. Tombstones are the only
-		// chance to shrink a segment enough to merge it.
-		return f.appendAbove(noteSpace, batch)
+		return f.appendAbove(lowest, batch)
 	}
 }
 
@@ -157,9 +171,31 @@ func (f *files) withoutBlanks(write func() error) func() error {
 	}
 }
 
-// onlyDeletes reports whether the batch has nothing but tombstones and dropped keys.
-func onlyDeletes(batch []Entry) bool {
-	return !slices.ContainsFunc(batch, func(e Entry) bool { return !e.Dropped && !e.Record.Deleted })
+// spaceRank orders writes by how much of the spare space they may use.
+type spaceRank int
+
+const (
+	rankValue     spaceRank = iota
+	rankWriteBack           // see [events.Change]
+	rankDelete              // a tombstone, or a dropped key
+	rankRelease             // it replaces an intent, to release its key or to record the commit
+)
+
+// rankOf returns the lowest rank among the entries of a batch.
+func rankOf(batch []Entry) spaceRank {
+	lowest := rankRelease
+	for i := range batch {
+		switch e := &batch[i]; {
+		case e.unlocks:
+		case e.Dropped, e.Record.Deleted:
+			lowest = min(lowest, rankDelete)
+		case e.writeBack:
+			lowest = rankWriteBack
+		default:
+			return rankValue
+		}
+	}
+	return lowest
 }
 
 // startReclaim starts merges in the background, at most once in idleAfter.
@@ -185,14 +221,17 @@ func (f *files) sealGarbage() error {
 }
 
 // Probe checks whether a full disk has space for values again. It first restores the spare space.
-func (f *files) Probe(context.Context) error { return f.writeValues(0, f.active.Probe) }
+func (f *files) Probe(context.Context) error {
+	f.reserveForLocks(nil)
+	return f.writeValues(0, f.active.Probe)
+}
 
 func (f *files) Full() error { return f.full }
 
 // reclaimAll runs the most profitable merge, and continues while merges are cheap or the spare space is incomplete.
 func (m *merger) reclaimAll() {
 	for f := m.files; m.reclaim(); {
-		if f.spare.fill(spareFor(f.largest.Load())) == nil && !m.hasCheapMerge() {
+		if f.spare.fill(f.sealedSpareSize()) == nil && !m.hasCheapMerge() {
 			return
 		}
 	}

@@ -189,6 +189,13 @@ func (j *Journal) Ready() error {
 	return fmt.Errorf("%w: %w", events.ErrReadOnly, j.full)
 }
 
+// IsFull reports whether the journal refuses values until it has space. Unlike [Journal.Ready], it makes no system call.
+func (j *Journal) IsFull() bool {
+	j.mu.RLock()
+	defer j.mu.RUnlock()
+	return j.full != nil
+}
+
 // WasFull reports whether the journal has run out of space since it was opened. It stays true when a later write
 // succeeds, whereas [Journal.Ready] then returns nil again.
 func (j *Journal) WasFull() bool {

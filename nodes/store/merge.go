@@ -219,7 +219,7 @@ func (m *merger) merge(p mergePlan) error {
 	// On a full disk, the output is written into the spare space that the journal has reserved. Reserve that space
 	// again once the inputs are gone.
 	spareBefore := m.files.spare.size.Load()
-	defer func() { _ = m.files.spare.fill(min(spareBefore, spareFor(m.files.largest.Load()))) }()
+	defer func() { _ = m.files.spare.fill(min(spareBefore, m.files.sealedSpareSize())) }()
 
 	// Copy the lines that are still needed to a temporary file.
 	w, err := m.create(run)

@@ -40,6 +40,8 @@ type Options struct {
 
 	// SpareSpace keeps disk space in a file of the data directory, so that deletes and merges work on a full disk.
 	SpareSpace bool
+	// LockSpace is the least that SpareSpace keeps for the release of transactions' locks, and for write-backs.
+	LockSpace int64
 
 	Sealed   int64 // largest size of a segment: 64 MiB
 	MaxValue int   // longest value, at most [events.MaxValue], which is the default

@@ -13,6 +13,7 @@ import (
 	"dht/nodes/members"
 	"dht/nodes/placement"
 	"dht/nodes/store"
+	"dht/nodes/store/disk"
 	"dht/nodes/store/stream"
 )
 
@@ -61,6 +62,7 @@ func (j *journal) openDirectory(dir string, o store.Options) (err error) {
 	_ = safefile.MkdirIgnored(dir) // the store reports a bad directory
 
 	o.SpareSpace = true
+	o.LockSpace = store.LockSpaceOn(disk.Measure(dir).Size)
 	j.Journal, err = store.Open(dir, o)
 	switch {
 	case errors.Is(err, store.ErrGivenUp):

@@ -31,6 +31,8 @@ type Index struct {
 	known  int                    // how many entries there are
 	usage  map[uint32]*Usage      // by segment id
 	writes map[Ref]events.Version // Written versions, for the few records that have one
+	locks  map[Ref]uint32         // the size of the line of each intent
+	locked int64                  // the sum of those sizes
 	limit  int64                  // for entries and values; 0 is none
 	bulk   bool                   // loading: sorting is deferred
 }
@@ -71,6 +73,7 @@ func New(limit int64, pages int) *Index {
 		expiry: expiry{times: map[Ref]int64{}},
 		usage:  map[uint32]*Usage{},
 		writes: map[Ref]events.Version{},
+		locks:  map[Ref]uint32{},
 		bulk:   true,
 	}
 }
@@ -194,6 +197,7 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 		x.expiry.forget(ref)
 	}
 	x.forgetWrite(ref, e)
+	x.forgetLock(ref)
 
 	e.setVersion(r.Version)
 	e.setPlace(at)
@@ -213,6 +217,10 @@ func (x *Index) Set(r *events.Record, hash uint64, ref Ref, at segment.Place) (e
 		x.writes[ref] = r.Written
 	}
 	e.setFlags(flags)
+	if r.IsIntent() {
+		x.locks[ref] = at.Size
+		x.locked += int64(at.Size)
+	}
 
 	x.list(e)
 	x.account(e, 1)
@@ -245,6 +253,17 @@ func (x *Index) account(e entry, sign int64) {
 		u.Live += sign * int64(at.Size)
 	} else { // a merge always drops an expired value
 		u.Dead += sign * (int64(at.Size) - int64(e.valueSize()))
+	}
+}
+
+// LockedBytes returns how much of all files the current intents occupy; see [events.Record.IsIntent].
+func (x *Index) LockedBytes() int64 { return x.locked }
+
+// forgetLock stops counting the intent of an entry, if it has one.
+func (x *Index) forgetLock(r Ref) {
+	if size, isLocked := x.locks[r]; isLocked {
+		x.locked -= int64(size)
+		delete(x.locks, r)
 	}
 }
 
@@ -340,6 +359,7 @@ func (x *Index) Remove(key []byte, hash uint64) {
 	}
 	x.expiry.forget(r)
 	x.forgetWrite(r, e)
+	x.forgetLock(r)
 	x.setValue(r, e, nil)
 	x.table.remove(hash, r)
 	x.known--
