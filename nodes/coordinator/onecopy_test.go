@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -293,7 +294,7 @@ func TestOneCopy_WaitersAreLimited(t *testing.T) {
 			l := newSoleLedger(t)
 			r := put("m1", strings.Repeat("x", size))
 			for range 2 {
-				l.ask("mac", events.OpUpdate, replica.AddPin(r.Key))()
+				l.ask("mac", events.OpUpdate, paxos.HoldKey(r.Key))()
 				var waiting []func() []events.Answer
 				for range limit / 64 {
 					waiting = append(waiting, l.ask("mac", events.OpPut, slices.Repeat([]events.Request{r}, 64)...))
@@ -303,7 +304,7 @@ func TestOneCopy_WaitersAreLimited(t *testing.T) {
 					t.Errorf("a put of %d bytes beyond the limit is %s, want it refused", size, a.Status)
 				}
 
-				l.ask("mac", events.OpUpdate, replica.RemovePin(r.Key))()
+				l.ask("mac", events.OpUpdate, paxos.EndHold(r.Key))()
 				for _, await := range waiting {
 					if a := await()[63]; a.Status != events.StatusStored {
 						t.Fatalf("a put of %d bytes within the limit: %v", size, a.Err())
@@ -312,6 +313,47 @@ func TestOneCopy_WaitersAreLimited(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The status counts a key whose lock cannot be released although all nodes are up, until it is released.
+func TestOneCopy_UnresolvedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		mac := l.Nodes["mac"]
+		if got := mac.Info().UnresolvedKeys; got != 0 {
+			t.Errorf("before an attempt to resolve the key, UnresolvedKeys = %d, want 0", got)
+		}
+
+		disk := &unwritableStore{Store: mac.Store}
+		disk.refuses.Store(true)
+		mac.Store = disk
+		l.engines["mac"].Proposer.Resolve([]byte("m1"))
+		synctest.Wait()
+		if got := mac.Info().UnresolvedKeys; got != 1 {
+			t.Errorf("on an unwritable disk, UnresolvedKeys = %d, want 1", got)
+		}
+
+		disk.refuses.Store(false)
+		l.want("new new")
+		if got := mac.Info().UnresolvedKeys; got != 0 {
+			t.Errorf("after the release, UnresolvedKeys = %d, want 0", got)
+		}
+	})
+}
+
+// unwritableStore refuses all changes while refuses is set.
+type unwritableStore struct {
+	replica.Store
+	refuses atomic.Bool
+}
+
+func (s *unwritableStore) Apply(changes []events.Change, done func(error)) {
+	if s.refuses.Load() {
+		done(events.ErrReadOnly)
+		return
+	}
+	s.Store.Apply(changes, done)
 }
 
 // A stuck transaction hides no key that existed before it from a listing.

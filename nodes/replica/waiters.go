@@ -34,9 +34,9 @@ func (n *Node) IntentPatience() time.Duration {
 // waiters holds the requests that wait for a transaction at one copy. With several copies the key's coordinator does
 // that; see blocker.go in package paxos. It is safe for concurrent use.
 //
-// A request waits while its key holds an intent, while a transaction holds the key (see [events.Request.Reserve]) or
-// has pinned it (see [Pins]), or while earlier requests for the key wait. It joins and leaves the key's queue only in
-// the Decide function of its change. The store calls those in order, so the requests for a key keep their order:
+// A request waits while its key holds an intent, while a transaction holds the key (see [Holds]), or while earlier
+// requests for the key wait. It joins and leaves the key's queue only in the Decide function of its change. The store
+// calls those in order, so the requests for a key keep their order:
 //
 //  1. [writeBatch.takeTurn] finds the key blocked, and queues the request. The reply to its message is delayed.
 //  2. Once the key may be free, [waiters.check] submits the queued requests to the store again.
@@ -68,9 +68,7 @@ const PollBlocked = 50 * time.Millisecond
 type waitQueue struct {
 	key     []byte
 	waiting []*waiter
-	isHeld  bool
-	holds   int // so far; it tells a timer whether its hold is the current one
-	pins    Pins
+	holds   Holds
 	blocker Blocker
 
 	woken   bool // a call of check is due at once
@@ -135,17 +133,14 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 
 	switch {
 	case r.Raw:
-		if ChangesPins(r) {
-			q = ws.changePins(r)
-		}
 		if q != nil {
-			q.isHeld = false
+			q.holds.End(r)
 			b.freed = append(b.freed, q)
 		}
 		return true
 	case b.reqs[i].Update == events.UpdateStep:
-		return !locked && (q == nil || !q.isReserved())
-	case locked, q.blocks(b.repeats), ws.queues[string(otherKey(r))].blocks(b.repeats):
+		return !locked && (q == nil || !q.holds.Any())
+	case locked, q.blocks(r, b.repeats), ws.queues[string(otherKey(r))].blocks(r, b.repeats):
 		ws.keep(b, i)
 		return false
 	}
@@ -155,58 +150,43 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 		ws.remove(w)
 	}
 	if r.Reserve && r.Update == events.UpdateRead {
-		ws.hold(r.Key)
+		ws.hold(r)
 	}
 	return true
 }
 
-// hold blocks key until a raw request for it arrives, or for a short time. The caller holds mu.
-func (ws *waiters) hold(key []byte) {
-	q := ws.queueOf(key)
-	q.holds++
-	q.isHeld = true
-	nth := q.holds
-
+// hold begins the hold that r requests. The caller holds mu.
+func (ws *waiters) hold(r *events.Request) {
 	// The hold must last until the transaction's write arrives, which slow links and disks delay.
-	lasts := PollBlocked + ws.node.members.WriteTimeout(0, ws.node.Clock.Now())/8
+	now := ws.node.Clock.Now()
+	lasts := PollBlocked + ws.node.members.WriteTimeout(0, now)/8
+	if !r.Priority.IsZero() {
+		lasts = HoldTimeout(ws.node.IntentPatience(), ws.node.members.MaxDistance(now))
+	}
+
+	q := ws.queueOf(r.Key)
+	expire := q.holds.Begin(r)
 	(*ws.resolver.Load()).Schedule(lasts, func() {
 		ws.mu.Lock()
 		defer ws.mu.Unlock()
-		if q.holds == nth && q.isHeld {
-			q.isHeld = false
+		expire()
+		if len(q.waiting) > 0 {
 			ws.wakeLocked(q)
 		}
 	})
 }
 
-// changePins adds or removes a pin, and returns the queue of its key. The caller holds mu.
-func (ws *waiters) changePins(r *events.Request) *waitQueue {
-	q := ws.queueOf(r.Key)
-	if expire := q.pins.Change(r); expire != nil {
-		(*ws.resolver.Load()).Schedule(PinTimeout(ws.node.IntentPatience()), func() {
-			ws.mu.Lock()
-			defer ws.mu.Unlock()
-			expire()
-			ws.wakeLocked(q)
-		})
-	}
-	return q
-}
-
-// mustYield reports whether r is a raw write that fails because its key, which holds no intent, is pinned.
+// mustYield reports whether r fails because of a hold on its key, which has no intent; see [Holds.Refuses].
 func (ws *waiters) mustYield(r *events.Request) bool {
-	if !r.Raw || !YieldsToPins(r) || ws.keys.Load() == 0 {
+	if !r.Raw || ws.keys.Load() == 0 {
 		return false
 	}
 
 	ws.mu.Lock()
 	defer ws.mu.Unlock()
 	q := ws.queues[string(r.Key)]
-	return q != nil && q.pins.Any()
+	return q != nil && q.holds.Refuses(r)
 }
-
-// isReserved reports whether the key has a hold or a pin.
-func (q *waitQueue) isReserved() bool { return q.isHeld || q.pins.Any() }
 
 // otherKey returns the second key of a rename, and nil for any other request.
 func otherKey(r *events.Request) []byte {
@@ -216,9 +196,16 @@ func otherKey(r *events.Request) []byte {
 	return r.Other
 }
 
-// blocks reports whether w, which is nil for a new request, has to wait for a hold or an earlier request. q may be nil.
-func (q *waitQueue) blocks(w *waiter) bool {
-	return q != nil && (q.isReserved() || len(q.waiting) > 0 && q.waiting[0] != w)
+// blocks reports whether r has to wait for a hold or an earlier request. w is its place in the queue, or nil if it is
+// new. q may be nil.
+func (q *waitQueue) blocks(r *events.Request, w *waiter) bool {
+	switch {
+	case q == nil:
+		return false
+	case q.holds.Any():
+		return !q.holds.Admits(r)
+	}
+	return len(q.waiting) > 0 && q.waiting[0] != w
 }
 
 // keep makes entry i of b wait, unless too many requests do. The caller holds mu.
@@ -322,7 +309,7 @@ func (ws *waiters) check(q *waitQueue) {
 	patience := resolver.Patience(now)
 
 	ws.mu.Lock()
-	free := !record.IsIntent() && !q.isReserved()
+	isFreeFor := func(w *waiter) bool { return !record.IsIntent() && !q.holds.Blocks(w.request()) }
 	var ready, failed []*waiter
 	for _, w := range slices.Clone(q.waiting) {
 		switch {
@@ -330,7 +317,7 @@ func (ws *waiters) check(q *waitQueue) {
 		case missing != "", !now.Before(w.deadline):
 			ws.remove(w)
 			failed = append(failed, w)
-		case free, w.batch.node.Map != n.Map: // under a superseded map it is refused, and its sender retries
+		case isFreeFor(w), w.batch.node.Map != n.Map: // under a superseded map it is refused, and its sender retries
 			w.resubmitted = true
 			ready = append(ready, w)
 		}
@@ -361,7 +348,7 @@ func (ws *waiters) check(q *waitQueue) {
 // pollOrDrop schedules the next check of q, or drops q if it has no use any more. The caller holds mu.
 func (ws *waiters) pollOrDrop(q *waitQueue) {
 	switch {
-	case len(q.waiting) > 0 || q.isReserved():
+	case len(q.waiting) > 0 || q.holds.Any():
 		ws.checkAfter(PollBlocked, q, &q.polling)
 	case ws.queues[string(q.key)] == q:
 		delete(ws.queues, string(q.key))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,7 +48,7 @@ func (f *fixture) mustCommitOnMac(list string) {
 	mac.Wait()
 }
 
-// send sends a raw request, and fails the test if that fails.
+// send sends an update, and fails the test if that fails.
 func (f *fixture) send(r events.Request) events.Answer {
 	f.t.Helper()
 	a, err := do(f.batch(), "", events.OpUpdate, r)
@@ -57,8 +58,20 @@ func (f *fixture) send(r events.Request) events.Answer {
 	return a
 }
 
+// hold holds key for a transaction that begins now, and returns the request that ends the hold.
+func (f *fixture) hold(key string, shared bool) (end events.Request) {
+	r := paxos.HoldKey([]byte(key))
+	r.Priority = f.node.Clock.Next()
+	r.Shared = shared
+	f.send(r)
+
+	end = paxos.EndHold(r.Key)
+	end.Priority = r.Priority
+	return end
+}
+
 // A read-only transaction succeeds at its second attempt, whoever writes its keys. The writers succeed too.
-func TestPin_ReadOnly(t *testing.T) {
+func TestHold_ReadOnly(t *testing.T) {
 	for name, write := range map[string]func(*fixture){
 		"plain writes":            func(f *fixture) { f.mustDo("add l1 1, add l2 1, add m 1") },
 		"transactions at linux":   func(f *fixture) { f.mustCommitOnMac("add l1 1, add l2 1"); f.mustDo("add m 1") },
@@ -79,21 +92,21 @@ func TestPin_ReadOnly(t *testing.T) {
 			if got := f.plain("get l1, get l2, get m"); got != "2 2 2" || s.attempts != 2 {
 				t.Errorf("the keys are %q after %d attempts, want %q after 2", got, s.attempts, "2 2 2")
 			}
-			if took := time.Since(begun); took >= replica.PinTimeout(f.node.IntentPatience()) {
-				t.Errorf("the writers have waited %v, until the pins expired", took)
+			if took := time.Since(begun); took >= replica.HoldTimeout(f.node.IntentPatience(), 0) {
+				t.Errorf("the writers have waited %v, until the holds expired", took)
 			}
 		})
 	}
 }
 
-// A transaction writes more busy keys than it can hold.
-func TestPin_ManyBusyKeys(t *testing.T) {
+// A transaction on many busy keys succeeds at its second attempt.
+func TestHold_ManyBusyKeys(t *testing.T) {
 	for _, owners := range []string{"l", "l m"} {
 		atOneAndThreeCopies(t, owners, func(t *testing.T, f *fixture) {
 			f.RunClock()
 			var busy []string
 			for owner := range strings.FieldsSeq(owners) {
-				busy = append(busy, strings.Fields(numbered(owner, 3*maxHeld))...)
+				busy = append(busy, strings.Fields(numbered(owner, 24))...)
 			}
 
 			s := f.script("get l-read, del l-absent, add " + strings.Join(busy, " 1000, add ") + " 1000")
@@ -108,8 +121,8 @@ func TestPin_ManyBusyKeys(t *testing.T) {
 			wait()
 
 			f.wantResult(s, nil)
-			if s.attempts > 3 {
-				t.Errorf("it took %d attempts, want at most 3", s.attempts)
+			if s.attempts != 2 {
+				t.Errorf("it took %d attempts, want 2", s.attempts)
 			}
 			for _, key := range busy {
 				if got, want := f.plain("get "+key), fmt.Sprint(1000+s.attempts); got != want {
@@ -120,8 +133,8 @@ func TestPin_ManyBusyKeys(t *testing.T) {
 	}
 }
 
-// Holds do not stop the locks of other transactions, but pins do.
-func TestPin_BusyWithTransactions(t *testing.T) {
+// Holds stop the locks of other transactions.
+func TestHold_BusyWithTransactions(t *testing.T) {
 	atOneAndThreeCopies(t, "add", func(t *testing.T, f *fixture) {
 		f.RunClock()
 		s := f.script("add l 1000, add m 1000")
@@ -136,11 +149,11 @@ func TestPin_BusyWithTransactions(t *testing.T) {
 	})
 }
 
-// A read succeeds although the coordinator of a key answers no pin.
-func TestPin_CoordinatorHangs(t *testing.T) {
+// A read succeeds although the coordinator of a key answers no hold.
+func TestHold_CoordinatorHangs(t *testing.T) {
 	inCluster(t, "read", 3, func(t *testing.T, f *fixture) {
 		f.intercept(func(_ string, _ events.Op, r *events.Request) error {
-			if r.Pin {
+			if !r.Priority.IsZero() {
 				return errReplyLost
 			}
 			return nil
@@ -184,14 +197,15 @@ func (r impatient) Deadline(request *events.Request, begun time.Time) time.Time 
 	return begun
 }
 
-// A tentative transaction leaves its group at the first conflict. Its keys may be among those that are to be held.
-func TestPin_MemberHasLeft(t *testing.T) {
+// A tentative transaction leaves its group at the first conflict, so the next attempt may have fewer keys.
+func TestHold_MemberHasLeft(t *testing.T) {
 	atOneAndThreeCopies(t, "set", func(t *testing.T, f *fixture) {
 		f.RunClock()
 		s := f.script("set l1 1, set l2 1")
 		s.Txn.batch = s.batch
-		a := attempts{Manager: f.Manager, batch: s.batch, turn: &turn{end: func() {}}, conflicts: pinAfter}
-		a.addHold([]byte("l-left"))
+		a := attempts{Manager: f.Manager, batch: s.batch, turn: &turn{end: func() {}}}
+		a.priority = f.node.Clock.Next()
+		a.noteConflict(nil, map[string]*entry{"l-left": {key: []byte("l-left")}})
 
 		if err := a.next([]*Txn{&s.Txn}); err != nil {
 			t.Fatal(err)
@@ -202,42 +216,137 @@ func TestPin_MemberHasLeft(t *testing.T) {
 	})
 }
 
-// A write waits until the last pin is removed, or until the first has expired.
-func TestPin_Ends(t *testing.T) {
-	key := []byte("l")
-	for removed, wantExpiry := range map[int]bool{0: true, 1: true, 2: false} {
-		atOneAndThreeCopies(t, fmt.Sprint(removed, " removed"), func(t *testing.T, f *fixture) {
+// A write waits until every holder has left or has expired.
+func TestHold_Ends(t *testing.T) {
+	for ended, wantQuarters := range map[int]time.Duration{0: 5, 1: 4, 2: 1} {
+		atOneAndThreeCopies(t, fmt.Sprint(ended, " ended"), func(t *testing.T, f *fixture) {
 			f.RunClock()
-			timeout := replica.PinTimeout(f.node.IntentPatience())
+			quarter := replica.HoldTimeout(f.node.IntentPatience(), 0) / 4
 
-			// Neither the timer of an earlier pin nor a surplus removal affects the later pins.
-			f.send(replica.AddPin(key))
-			f.send(replica.RemovePin(key))
-			f.send(replica.RemovePin(key))
-			time.Sleep(timeout / 2)
+			// Neither the timer of an earlier hold nor a repeated end affects the later holds.
+			earlier := f.hold("l", true)
+			f.send(earlier)
+			time.Sleep(2 * quarter)
 
 			begun := time.Now()
-			f.send(replica.AddPin(key))
-			time.Sleep(timeout / 4)
-			f.send(replica.AddPin(key))
-			for range removed {
-				f.send(replica.RemovePin(key))
+			first := f.hold("l", true)
+			time.Sleep(quarter)
+			second := f.hold("l", true)
+			for _, end := range []events.Request{earlier, second, first}[:1+ended] {
+				f.send(end)
 			}
 			f.mustDo("set l 1")
 
-			want := timeout / 4
-			if wantExpiry {
-				want = timeout
-			}
-			if took := time.Since(begun); took != want {
+			if took, want := time.Since(begun), wantQuarters*quarter; took != want {
 				t.Errorf("the write has ended after %v, want %v", took, want)
 			}
 		})
 	}
 }
 
-// A pin does not keep a transaction from releasing the keys that it has locked before.
-func TestPin_LetsLocksBeReleased(t *testing.T) {
+// A transaction waits for an older holder, and passes a younger one.
+func TestHold_OldestWins(t *testing.T) {
+	for _, isOlder := range []bool{true, false} {
+		atOneAndThreeCopies(t, fmt.Sprint("older=", isOlder), func(t *testing.T, f *fixture) {
+			f.RunClock()
+			s := f.script("add l 1, add m 1")
+			s.Txn.batch = s.batch
+			a := attempts{Manager: f.Manager, batch: s.batch, turn: &turn{end: func() {}}, conflicts: 1}
+			a.priority = f.node.Clock.Next()
+			end := f.hold("m", false)
+
+			want := time.Duration(0)
+			if !isOlder {
+				want = 100 * time.Millisecond
+				a.priority = f.node.Clock.Next()
+				time.AfterFunc(want, func() { f.send(end) })
+			}
+
+			begun := time.Now()
+			err := a.next([]*Txn{&s.Txn})
+			if took := time.Since(begun); err != nil || took != want {
+				t.Errorf("got %v after %v, want a commit after %v", err, took, want)
+			}
+		})
+	}
+}
+
+// Transactions on overlapping keys all commit over a slow link: one on all keys, and others on two each.
+func TestHold_WideBesideNarrow(t *testing.T) {
+	atOneAndThreeCopies(t, "add", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		f.delay.Store(int64(50 * time.Millisecond))
+		const pairs, rounds = 6, 5
+
+		var all []string
+		var writers sync.WaitGroup
+		var added [pairs]int
+		var stop atomic.Bool
+		for i := range pairs {
+			all = append(all, fmt.Sprintf("add l%d 1000, add a%[1]d 1000", i))
+			writers.Go(func() {
+				for ; !stop.Load(); added[i]++ {
+					f.mustCommitOnMac(fmt.Sprintf("add l%d 1, add a%[1]d 1", i))
+					time.Sleep(time.Duration(20*i) * time.Millisecond)
+				}
+			})
+		}
+
+		for range rounds {
+			s := f.script(strings.Join(all, ", "))
+			f.run(s)
+			f.wantResult(s, nil)
+		}
+		stop.Store(true)
+		writers.Wait()
+
+		for i, n := range added {
+			want := fmt.Sprintf("%d %[1]d", 1000*rounds+n)
+			if got := f.plain(fmt.Sprintf("get l%d, get a%[1]d", i)); got != want || n < rounds {
+				t.Errorf("pair %d is %q after %d commits, want %q after at least %d", i, got, n, want, rounds)
+			}
+		}
+	})
+}
+
+// A reader that has stopped waiting for a hold does not get it later, when it would only delay the writers.
+func TestHold_NotGrantedAfterDeadline(t *testing.T) {
+	atOneAndThreeCopies(t, "read", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		end := f.hold("l", false)
+		r := paxos.HoldKey([]byte("l"))
+		r.Priority = f.node.Clock.Next()
+		f.coordinator.Do(events.OpUpdate, r, 100*time.Millisecond, func(events.Answer, error) {})
+		time.Sleep(200 * time.Millisecond)
+		f.send(end)
+
+		begun := time.Now()
+		f.mustDo("set l 1")
+		if took := time.Since(begun); took > 0 {
+			t.Errorf("a write has waited for %v", took)
+		}
+	})
+}
+
+// Values that are too large to come with the holds are read all the same.
+func TestHold_LargeValues(t *testing.T) {
+	atOneAndThreeCopies(t, "read", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		large := strings.Repeat("x", maxBytesWithHolds)
+		f.plain("set l " + large + ", set m " + large)
+		s := f.script("get l, get m, get a, add l-count 1")
+		f.during(s, "set m "+large+"y")
+		f.run(s)
+
+		f.wantResult(s, nil)
+		if want := large + " " + large + "y - 1"; s.replies != want {
+			t.Errorf("the replies have %d bytes, want %d", len(s.replies), len(want))
+		}
+	})
+}
+
+// A hold does not keep a transaction from releasing the keys that it has locked before.
+func TestHold_LetsLocksBeReleased(t *testing.T) {
 	atOneAndThreeCopies(t, "release", func(t *testing.T, f *fixture) {
 		f.RunClock()
 		f.delay.Store(int64(time.Millisecond))
@@ -250,7 +359,7 @@ func TestPin_LetsLocksBeReleased(t *testing.T) {
 		for !f.node.HoldsIntent([]byte("l")) {
 			time.Sleep(time.Millisecond / 4)
 		}
-		f.send(replica.AddPin([]byte("l")))
+		f.hold("l", false)
 		<-done
 		time.Sleep(10 * time.Millisecond)
 
@@ -260,8 +369,8 @@ func TestPin_LetsLocksBeReleased(t *testing.T) {
 	})
 }
 
-// An attempt with pins neither returns an intent as a value, nor keeps an abandoned one from being resolved.
-func TestPin_AbandonedIntent(t *testing.T) {
+// An attempt with holds neither returns an intent as a value, nor keeps an abandoned one from being resolved.
+func TestHold_AbandonedIntent(t *testing.T) {
 	inCluster(t, "read", 1, func(t *testing.T, f *fixture) {
 		f.RunClock()
 		s := f.script("get l1, get m1, get a")
@@ -269,12 +378,15 @@ func TestPin_AbandonedIntent(t *testing.T) {
 		f.commitWithoutRelease()
 
 		a := attempts{Manager: f.Manager, batch: s.batch, readOnly: true, conflicts: 1}
+		a.priority = f.node.Clock.Next()
 		s.Txn.batch = s.batch
 		if err := a.next([]*Txn{&s.Txn}); err != coordinator.ErrConflict || s.attempts != 0 {
-			t.Fatalf("with pins: got %v after %d calls of the body, want a conflict and none", err, s.attempts)
+			t.Fatalf("with holds: got %v after %d calls of the body, want a conflict and none", err, s.attempts)
 		}
-		if err := a.next([]*Txn{&s.Txn}); err != nil {
-			t.Fatal(err)
+		for begun := time.Now(); s.attempts == 0; {
+			if err := a.next([]*Txn{&s.Txn}); err != nil && time.Since(begun) > f.node.IntentPatience() {
+				t.Fatal(err)
+			}
 		}
 		f.wantReplies(s, "1 1 -")
 	})

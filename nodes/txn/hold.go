@@ -1,0 +1,179 @@
+package txn
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/paxos"
+	"dht/nodes/replica"
+)
+
+// This file holds the keys of a transaction, so that other clients cannot change them during an attempt; see
+// [replica.Holds]. Ordinary reads may wait behind a hold, so the attempt uses only raw ones.
+
+// maxBytesWithHolds limits the values that are requested with the holds. All of those arrive at once, so larger ones
+// are read afterwards, in batches.
+const maxBytesWithHolds = 256 << 10
+
+// holdPlan is what an attempt with a conflict has learned for the holds of the next.
+type holdPlan struct {
+	onlyRead map[string]bool // the keys that it has not written, whose holds are shared
+	bytes    int             // of the values that it has read
+}
+
+// update records the entries of an attempt that has had a conflict.
+func (p *holdPlan) update(entries map[string]*entry) {
+	p.onlyRead = map[string]bool{}
+	p.bytes = 0
+	for key, e := range entries {
+		p.onlyRead[key] = !e.written
+		p.bytes += len(e.read.Value)
+	}
+}
+
+// readHeld holds keys, and is otherwise like readAll. The caller must call [attempts.endHolds], even after an error.
+func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry, error) {
+	omitsValues := a.omitsValues || len(keys) > MaxAcrossOwners || a.holds.bytes > maxBytesWithHolds
+	a.held = keys
+	answers, err := a.requestHolds(omitsValues)
+	if err != nil {
+		return nil, err
+	}
+
+	// Read what the holds have not returned. A key whose coordinator has failed is read without a hold.
+	if omitsValues != a.omitsValues {
+		for key, answer := range answers {
+			if answer.Status == events.StatusFound {
+				delete(answers, key)
+			}
+		}
+	}
+	isRead := func(key []byte) bool { return answers[string(key)].Status != "" }
+	get := events.Request{Head: a.omitsValues, Raw: true}
+	entries, err := a.readAll(slices.DeleteFunc(slices.Clone(keys), isRead), get, memory)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, key := range keys {
+		if answer, ok := answers[string(key)]; ok {
+			entries[string(key)] = newEntry(key, answer)
+			err = cmp.Or(err, memory.add(len(answer.Value), 0))
+		} else if isIntent(&entries[string(key)].read) {
+			return nil, coordinator.ErrConflict
+		}
+	}
+	return entries, err
+}
+
+// requestHolds requests a hold on each key in a.held, and returns the answers that arrive in time, by key.
+func (a *attempts) requestHolds(omitsValues bool) (map[string]events.Answer, error) {
+	var mu sync.Mutex
+	answers := make(map[string]events.Answer, len(a.held))
+	isCollecting := true
+	var stuck error
+
+	hold := func(key []byte) events.Request {
+		r := paxos.HoldKey(key)
+		r.Shared = a.holds.onlyRead[string(key)]
+		r.Head = omitsValues
+		return r
+	}
+	collect := func(key []byte, answer events.Answer, err error) {
+		mu.Lock()
+		defer mu.Unlock()
+		switch {
+		case !isCollecting:
+		case err == nil:
+			answer.Value = bytes.Clone(answer.Value)
+			answers[string(key)] = answer
+		case replica.IsStuck(err):
+			stuck = err
+		}
+	}
+
+	// A write needs the keys' coordinators anyway. But one that hangs must not fail a read, so that waits only until its
+	// first holds may have expired.
+	var wait time.Duration
+	if a.readOnly {
+		wait = a.holdTimeout()
+	}
+	a.coordinator.Await(a.sendToHeld(hold, wait, collect), wait)
+
+	mu.Lock()
+	defer mu.Unlock()
+	isCollecting = false
+	return answers, stuck
+}
+
+// holdTimeout returns how long a hold lasts at most.
+func (a *attempts) holdTimeout() time.Duration {
+	return replica.HoldTimeout(a.node.IntentPatience(), a.node.Members().MaxDistance(a.node.Clock.Now()))
+}
+
+// endHolds ends the holds of an attempt with the given outcome, except on the keys that it has written.
+func (a *attempts) endHolds(entries map[string]*entry, outcome error) {
+	if a.held == nil {
+		return
+	}
+	if outcome == nil {
+		isWritten := func(key []byte) bool { return entries[string(key)].written }
+		a.held = slices.DeleteFunc(slices.Clone(a.held), isWritten)
+	}
+
+	ended := a.sendToHeld(paxos.EndHold, 0, func([]byte, events.Answer, error) {}) // after a failure, the hold expires
+	a.held = nil
+
+	// Another attempt follows a conflict, and a late request would end the hold of that one.
+	if errors.Is(outcome, coordinator.ErrConflict) {
+		a.coordinator.Await(ended, a.holdTimeout()/2)
+	}
+}
+
+// sendToHeld sends an update with the transaction's priority for each key in a.held. It returns a channel that is
+// closed after the last reply. See [coordinator.Coordinator.Do] for within.
+func (a *attempts) sendToHeld(request func(key []byte) events.Request, within time.Duration,
+	reply func(key []byte, answer events.Answer, err error)) <-chan struct{} {
+	answered := make(chan struct{})
+	if len(a.held) == 0 {
+		close(answered)
+		return answered
+	}
+
+	var unanswered atomic.Int32
+	unanswered.Store(int32(len(a.held)))
+	a.coordinator.Coalesce(func() {
+		for _, key := range a.held {
+			r := request(bytes.Clone(key)) // the request may outlive the transaction's buffers
+			r.Priority = a.priority
+			r.Level = ReadLevel(a.level)
+			a.coordinator.Do(events.OpUpdate, r, within, func(answer events.Answer, err error) {
+				reply(r.Key, answer, err)
+				if unanswered.Add(-1) == 0 {
+					close(answered)
+				}
+			})
+		}
+	})
+	return answered
+}
+
+// passHolds lets r, an update of the commit, pass the attempt's own holds and those of younger transactions.
+func (a *attempts) passHolds(r *events.Request) {
+	if a.held != nil {
+		r.Raw = true
+		r.Priority = a.priority
+	}
+}
+
+// isIntent reports whether a raw read has found an intent.
+func isIntent(a *events.Answer) bool {
+	return a.Status == events.StatusFound && a.Expires == events.IntentExpires
+}
