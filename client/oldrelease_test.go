@@ -1,9 +1,9 @@
 package client_test
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -25,7 +25,7 @@ func (c *cluster) poseAsOld(info events.Info) (sendHeartbeat func()) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	text = bytes.Replace(text, []byte(`"lock_expiries":true,`), nil, 1)
+	text = regexp.MustCompile(`,"protocol":\d+,"lock_expiries":true`).ReplaceAll(text, nil)
 
 	conn := c.connect()
 	for _, subject := range []string{"dht.info", "dht.node." + info.Node + ".info"} {
@@ -42,7 +42,7 @@ func (c *cluster) poseAsOld(info events.Info) (sendHeartbeat func()) {
 }
 
 func namesOldNode(err error, node string) bool {
-	return err != nil && strings.Contains(err.Error(), node+" runs 0.12.0 or older")
+	return err != nil && strings.Contains(err.Error(), node+" runs a release that is too old")
 }
 
 func TestOldRelease_MemberStopsTheOthers(t *testing.T) {

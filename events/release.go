@@ -4,58 +4,46 @@ import (
 	"fmt"
 )
 
-// capabilities is the part of an info message by which the last release recognizes a node as current. It would fall
-// back to protocols that no longer exist if these fields were missing. So [EncodeInfo] always sends them.
-//
-// That release also expects four constants in other messages: "revision" in a delegated transaction, "numbered" in a
-// TCP hello, "Backward" in a page of history, and "confines" in a request to join.
-type capabilities struct {
-	Outcomes      bool `json:"outcomes"`
-	Routes        bool `json:"reports_routes"`
-	Intents       bool `json:"intents"`
-	Authors       bool `json:"authors"`
-	HashTags      bool `json:"knows_hash_tags"`
-	Confines      bool `json:"confines"`
-	Recalls       bool `json:"recalls"`
-	LockExpiries  bool `json:"lock_expiries"` // the newest: a node without it is too old
-	RedisRevision int  `json:"redis_revision"`
-}
-
-// RedisRevision returns the constant that the last release expects in an info and in a delegated transaction.
-func RedisRevision() int { return 4 }
+// Every info states the protocol number of its sender. To retire a protocol, one release raises protocol, and a later
+// one raises minProtocol to match, so that a cluster can be upgraded one node at a time through the first.
+const (
+	protocol    = 2 // of this release
+	minProtocol = 1 // of the oldest release that is not refused
+)
 
 // infoMessage is an [Info] as it is sent.
 type infoMessage struct {
 	Info
-	capabilities
+	Protocol int `json:"protocol"`
+
+	// LockExpiries stands for protocol 1, whose nodes send no number. They refuse a node without this field, so it is
+	// sent for as long as minProtocol is 1.
+	LockExpiries bool `json:"lock_expiries"`
 }
 
 func newInfoMessage(i Info) infoMessage {
-	i.History.Supported = true
-	i.History.Authors = true
-	return infoMessage{i, capabilities{
-		Outcomes:      true,
-		Routes:        true,
-		Intents:       true,
-		Authors:       true,
-		HashTags:      true,
-		Confines:      true,
-		Recalls:       true,
-		LockExpiries:  true,
-		RedisRevision: RedisRevision(),
-	}}
+	return infoMessage{Info: i, Protocol: protocol, LockExpiries: true}
+}
+
+// senderProtocol returns the protocol number of the sender of m. It is 0 if m states none.
+func (m *infoMessage) senderProtocol() int {
+	if m.Protocol == 0 && m.LockExpiries {
+		return 1
+	}
+	return m.Protocol
 }
 
 // ErrOldRelease reports a node that is too old to share a cluster with this release. Beside it, transactions could be
 // lost. It matches [ErrConfig].
 var ErrOldRelease = fmt.Errorf("%w", ErrConfig)
 
-// checkRelease returns [ErrOldRelease] if the sender of m is too old.
+// checkRelease returns [ErrOldRelease] if the sender of m is too old. A newer sender passes, because only it can know
+// whether it works with this release.
 func (m *infoMessage) checkRelease() error {
 	isShort := m.Started.IsZero() // such an info only names a node and its map
-	if m.LockExpiries || isShort {
+	if m.senderProtocol() >= minProtocol || isShort {
 		return nil
 	}
-	return fmt.Errorf("%w: %s runs 0.12.0 or older, which cannot work with this release: "+
+	return fmt.Errorf("%w: %s runs a release that is too old to work with this one: "+
 		"stop all such nodes, replace their program, and start them again", ErrOldRelease, m.Node)
 }

@@ -1,8 +1,8 @@
 package events_test
 
 import (
-	"bytes"
 	"errors"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -20,14 +20,10 @@ func encodedInfo(t *testing.T, started time.Time) []byte {
 	return text
 }
 
-// Without one of these fields, the last release would use a protocol that this one lacks.
-func TestEncodeInfo_HasCapabilities(t *testing.T) {
+// Without lock_expiries, nodes of protocol 1 would refuse this release.
+func TestEncodeInfo_StatesProtocol(t *testing.T) {
 	text := string(encodedInfo(t, time.Now()))
-	for _, field := range []string{
-		`"outcomes":true`, `"reports_routes":true`, `"intents":true,"authors":true`, `"knows_hash_tags":true`,
-		`"confines":true`, `"recalls":true`, `"lock_expiries":true`, `"redis_revision":4`,
-		`"history":{"supported":true,"authors":true}`,
-	} {
+	for _, field := range []string{`"protocol":2`, `"lock_expiries":true`} {
 		if !strings.Contains(text, field) {
 			t.Errorf("the info lacks %s: %s", field, text)
 		}
@@ -35,14 +31,25 @@ func TestEncodeInfo_HasCapabilities(t *testing.T) {
 }
 
 func TestDecodeInfo_OldRelease(t *testing.T) {
-	withoutFlag := func(text []byte) []byte { return bytes.Replace(text, []byte(`"lock_expiries":true,`), nil, 1) }
+	// stating returns an info that has the given fields in place of those that state the protocol.
+	stating := func(fields string, started time.Time) []byte {
+		own := regexp.MustCompile(`,"protocol":\d+,"lock_expiries":true`)
+		return own.ReplaceAll(encodedInfo(t, started), []byte(fields))
+	}
+
+	now := time.Now()
 	for name, tt := range map[string]struct {
 		text []byte
 		want error
 	}{
-		"this release":                     {encodedInfo(t, time.Now()), nil},
-		"a release without the last flag":  {withoutFlag(encodedInfo(t, time.Now())), events.ErrOldRelease},
-		"a short info of the last release": {withoutFlag(encodedInfo(t, time.Time{})), nil},
+		"this release":              {encodedInfo(t, now), nil},
+		"only the number":           {stating(`,"protocol":1`, now), nil},
+		"a later protocol":          {stating(`,"protocol":1000`, now), nil},
+		"only lock_expiries":        {stating(`,"lock_expiries":true`, now), nil},
+		"other flags beside it":     {stating(`,"recalls":true,"lock_expiries":true,"redis_revision":4`, now), nil},
+		"neither":                   {stating("", now), events.ErrOldRelease},
+		"only other flags":          {stating(`,"recalls":true,"redis_revision":4`, now), events.ErrOldRelease},
+		"a short info with neither": {stating("", time.Time{}), nil},
 	} {
 		info, err := events.DecodeInfo(tt.text)
 		if !errors.Is(err, tt.want) || info.Node != "mac" {
