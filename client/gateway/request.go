@@ -2,12 +2,12 @@ package gateway
 
 import (
 	"bytes"
-	"encoding/json"
+	jsonv1 "encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"unicode/utf8"
 
 	"dht/events"
 )
@@ -30,8 +30,12 @@ type request struct {
 	nullKey bool // "key" or "key64" is null
 }
 
-// parseRequest decodes a message. The message may have the fields that valid names, and their base64 forms. Fields that
-// begin with "x-" are ignored, and any other field is an error. An empty message has no fields.
+var errNotObject = fmt.Errorf(`%w: send one JSON object in UTF-8, such as {"prefix":"app/"}; `+
+	"send a key that is not UTF-8 as base64 (key64, prefix64, after64)", events.ErrBadRequest)
+
+// parseRequest decodes a message. The message may have each field that valid names once, in its plain or its base64
+// form. As on the other subjects, a field that is null or begins with "x-" is ignored, and any other field is an error.
+// An empty message has no fields.
 func parseRequest(data []byte, valid ...string) (r request, err error) {
 	if len(data) > maxRequest {
 		return r, fmt.Errorf("%w: the request has %d bytes, and the limit is %d", events.ErrTooLarge, len(data), maxRequest)
@@ -40,30 +44,71 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 		return r, nil
 	}
 
-	var fields map[string]json.RawMessage
-	if !utf8.Valid(data) || json.Unmarshal(data, &fields) != nil {
-		return r, fmt.Errorf(`%w: send one JSON object in UTF-8, such as {"prefix":"app/"}`, events.ErrBadRequest)
+	// Invalid UTF-8 and lone surrogates fail here. Repeated names pass, because they are harmless in ignored fields.
+	var list fields
+	if json.Unmarshal(data, &list, jsontext.AllowDuplicateNames(true)) != nil {
+		return r, errNotObject
 	}
 
-	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		plain, isBase64 := strings.CutSuffix(name, "64")
+	seen := map[string]bool{}
+	for _, f := range list {
+		plain, isBase64 := strings.CutSuffix(f.name, "64")
 		mayBeBase64 := plain == "key" || plain == "prefix" || plain == "after"
-		if plain == "key" && string(fields[name]) == "null" {
-			r.nullKey = true
-		}
 		switch {
-		case strings.HasPrefix(name, "x-"):
+		case f.value.Kind() == 'n':
+			r.nullKey = r.nullKey || plain == "key"
+			continue
+		case strings.HasPrefix(f.name, "x-"):
+			continue
 		case !slices.Contains(valid, plain), isBase64 && !mayBeBase64:
 			return r, fmt.Errorf("%w: field %.32q: the valid fields are %s",
-				events.ErrBadRequest, name, strings.Join(valid, ", "))
-		case isBase64 && fields[plain] != nil:
-			return r, fmt.Errorf("%w: send either %q or %q", events.ErrBadRequest, plain, name)
-		// Fields are decoded one at a time, so that the error can name the wrong one.
-		case json.Unmarshal(fmt.Appendf(nil, "{%q:%s}", name, fields[name]), &r) != nil:
-			return r, fmt.Errorf("%w: field %q has the wrong type or encoding", events.ErrBadRequest, name)
+				events.ErrBadRequest, f.name, strings.Join(valid, ", "))
+		case seen[plain]:
+			return r, fmt.Errorf("%w: the request has more than one %s", events.ErrBadRequest, plain)
+		}
+		seen[plain] = true
+
+		// Fields are decoded one at a time, so that the error can name the wrong one. Some encoders break base64 into
+		// lines, which the other subjects accept too.
+		object := fmt.Appendf(nil, "{%q:%s}", f.name, f.value)
+		if json.Unmarshal(object, &r, jsonv1.ParseBytesWithLooseRFC4648(true)) != nil {
+			return r, fmt.Errorf("%w: field %q has the wrong type or encoding", events.ErrBadRequest, f.name)
 		}
 	}
 	return r, nil
+}
+
+// field is a member of a JSON object.
+type field struct {
+	name  string
+	value jsontext.Value
+}
+
+// fields are the members of a JSON object, in order and with repeats. null has none.
+type fields []field
+
+// UnmarshalJSONFrom implements [json.UnmarshalerFrom].
+func (list *fields) UnmarshalJSONFrom(in *jsontext.Decoder) error {
+	start, err := in.ReadToken()
+	if err != nil || start.Kind() == 'n' {
+		return err
+	}
+	if start.Kind() != '{' {
+		return errNotObject
+	}
+
+	for in.PeekKind() != '}' {
+		var f field
+		if err := json.UnmarshalDecode(in, &f.name); err != nil {
+			return err
+		}
+		if err := json.UnmarshalDecode(in, &f.value); err != nil {
+			return err
+		}
+		*list = append(*list, f)
+	}
+	_, err = in.ReadToken()
+	return err
 }
 
 // prefix returns the prefix from whichever field has it. parseRequest allows only one of the two.
@@ -82,7 +127,7 @@ func (r *request) key() []byte {
 // encode returns v as a line of JSON.
 func encode(v any) []byte {
 	var line bytes.Buffer
-	out := json.NewEncoder(&line)
+	out := jsonv1.NewEncoder(&line)
 	out.SetEscapeHTML(false)
 	_ = out.Encode(v) // the types of this package always encode
 	return line.Bytes()

@@ -88,7 +88,8 @@ func TestGateway_ListsEachKeyOnce(t *testing.T) {
 		}
 
 		for _, request := range []string{`a/`, `{"key":"a"}`, `{"limit":-1}`, `{"limit64":1}`, `{"values":"yes"}`,
-			`{"prefix":"a","prefix64":"YQ=="}`, `{"after64":"!"}`, "{\"prefix\":\"\xff\"}"} {
+			`{"prefix":"a","prefix64":"YQ=="}`, `{"after64":"!"}`, "{\"prefix\":\"\xff\"}",
+			`{"prefix":"a","prefix":"b"}`, `{"prefix":"\ud800"}`} {
 			p.want("dht.any.keys", request, "400, bad-request")
 		}
 		p.want("dht.any.keys", strings.Repeat(" ", 20_000), "413, too-large")
