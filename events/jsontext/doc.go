@@ -8,7 +8,7 @@
 // [AppendString] writes any UTF-8. [AppendReadable] writes only text that is readable on one line, and [CutReadable]
 // reads it back as fast as a search for the closing quote; a checksum must protect those bytes.
 //
-// The package maps no structs and reads no streams. Code that runs rarely uses encoding/json. For the head of a
-// request, that takes 14 times as long and 11 allocations instead of none (BenchmarkScanner), and it needs a buffering
-// decoder to find the end of an object.
+// The package maps no structs and reads no streams. Code that runs rarely uses the standard library. With its
+// encoding/json/jsontext in place of this package, encoding and decoding a request takes 1.5 times as long, and an
+// answer 1.8 times, with two allocations.
 package jsontext
