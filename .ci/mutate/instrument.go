@@ -142,7 +142,7 @@ func sourceFiles(targets []string) (files []string, err error) {
 		if err != nil {
 			return nil, err
 		}
-		for _, name := range strings.Fields(list) {
+		for name := range strings.FieldsSeq(list) {
 			files = append(files, filepath.Join(target, name))
 		}
 	}

@@ -113,7 +113,7 @@ func (r *runner) traceTest(t *test) (reached []*mutant, ok bool) {
 	t.took = time.Since(begun)
 
 	ids, err := os.ReadFile(file)
-	for _, text := range strings.Fields(string(ids)) {
+	for text := range strings.FieldsSeq(string(ids)) {
 		id, _ := strconv.Atoi(text) // the switch writes only numbers
 		reached = append(reached, r.mutants[id-1])
 	}

@@ -241,18 +241,21 @@ func setNumber(text, key string, value uint64) string {
 
 // nodeTable returns the [[node]] table of n for a cluster file. The constant address formats one line of the table.
 func nodeTable(n configs.Node) string {
-	text := "[[node]]\n" + fmt.Sprintf(address, "name", n.Name) + fmt.Sprintf(address, "rule", n.Rule)
+	var text strings.Builder
+	text.WriteString("[[node]]\n")
+	fmt.Fprintf(&text, address, "name", n.Name)
+	fmt.Fprintf(&text, address, "rule", n.Rule)
 	if n.Leaf {
-		text += "leaf      = true\n"
+		text.WriteString("leaf      = true\n")
 	}
 	if n.Advertise != "" {
-		text += fmt.Sprintf(address, "advertise", n.Advertise)
+		fmt.Fprintf(&text, address, "advertise", n.Advertise)
 	}
 	if n.Data != "" {
-		text += fmt.Sprintf(address, "data", n.Data)
+		fmt.Fprintf(&text, address, "data", n.Data)
 	}
 	for _, l := range n.Listens() {
-		text += fmt.Sprintf(address, l.Key, l.Addr)
+		fmt.Fprintf(&text, address, l.Key, l.Addr)
 	}
-	return text
+	return text.String()
 }

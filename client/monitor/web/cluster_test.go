@@ -134,7 +134,7 @@ func listenOn(t *testing.T, addr string) *page {
 	t.Helper()
 	s, err := web.Listen(addr, web.Options{Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
-	p := &page{Server: s, Client: http.Client{Transport: &http.Transport{}}, t: t}
+	p := &page{Server: s, Transport: &http.Transport{}, t: t}
 	t.Cleanup(func() {
 		s.Close()
 		p.CloseIdleConnections()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -161,33 +162,34 @@ func checkMajority(a *app.App, nodes []client.NodeStatus, m *placement.Map, node
 
 // drainCommand returns the command line for r, with the other flags of o.
 func (o *changeOptions) drainCommand(r removal) string {
-	command := "dht drain " + r.node
+	var command strings.Builder
+	command.WriteString("dht drain " + r.node)
 	if r.copies != 0 {
-		command += " --copies " + r.copies.String()
+		command.WriteString(" --copies " + r.copies.String())
 	}
 	for _, node := range r.rules.nodes() {
-		command += " --rule " + shellword.Join(node+"="+r.rules[node])
+		command.WriteString(" --rule " + shellword.Join(node+"="+r.rules[node]))
 	}
 
 	if o.ifEpoch != 0 {
-		command += fmt.Sprint(" --if-epoch ", o.ifEpoch)
+		fmt.Fprint(&command, " --if-epoch ", o.ifEpoch)
 	}
 	if o.noWait {
-		command += " --now"
+		command.WriteString(" --now")
 	}
 	if o.loseKeys {
-		command += " --lose-keys"
+		command.WriteString(" --lose-keys")
 	}
 	if o.keepAccess {
-		command += " --keep-access"
+		command.WriteString(" --keep-access")
 	}
 	if o.dryRun {
-		command += " --dry-run"
+		command.WriteString(" --dry-run")
 	}
 	if o.yes {
-		command += " --yes"
+		command.WriteString(" --yes")
 	}
-	return command
+	return command.String()
 }
 
 // adviseLoseKeys adds the complete command of a drain to err, the refusal to give up keys.

@@ -40,9 +40,14 @@ func (f *undoFlags) print(a *app.App, list []client.Operation) {
 		text := formatRecent(op.End, now) + "  " + columns[i] + describeOperation(op)
 		switch {
 		case a.JSON:
-			j := operationJSON{ID: op.ID, Time: op.End, Count: op.Count, Superseded: op.Superseded}
-			j.authorJSON = newAuthorJSON(op.Author)
-			j.Undo = f.command(a, op)
+			j := operationJSON{
+				ID:         op.ID,
+				Time:       op.End,
+				Count:      op.Count,
+				Superseded: op.Superseded,
+				authorJSON: newAuthorJSON(op.Author),
+				Undo:       f.command(a, op),
+			}
 			for _, b := range op.Bursts {
 				j.Changes = append(j.Changes, newBurstJSON(b, f.burstCommand(a, b)))
 			}
