@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -60,22 +61,46 @@ func (r *relocation) rewrite(text string) string {
 
 // extract unpacks an archive into r.root.
 func (r *relocation) extract(archive string) {
-	file, err := os.Open(archive)
-	check(r.t, err)
-	defer file.Close()
-	unzipped, err := gzip.NewReader(file)
-	check(r.t, err)
-
-	entries := tar.NewReader(unzipped)
-	for {
-		header, err := entries.Next()
-		if errors.Is(err, io.EOF) {
-			return
-		}
-		check(r.t, err)
-		check(r.t, r.create(header, entries))
+	for header, content := range entries(r.t, archive) {
+		check(r.t, r.create(header, content))
 	}
 }
+
+// entries returns the entries of an archive, each with its content.
+func entries(t *testing.T, archive string) iter.Seq2[*tar.Header, io.Reader] {
+	return func(yield func(*tar.Header, io.Reader) bool) {
+		file, err := os.Open(archive)
+		check(t, err)
+		defer file.Close()
+		unzipped, err := gzip.NewReader(file)
+		check(t, err)
+
+		reader := tar.NewReader(unzipped)
+		for {
+			header, err := reader.Next()
+			if errors.Is(err, io.EOF) {
+				return
+			}
+			check(t, err)
+			if !yield(header, reader) {
+				return
+			}
+		}
+	}
+}
+
+// hasCluster reports whether an archive has a cluster in the directory dir.
+func hasCluster(t *testing.T, archive, dir string) bool {
+	for header := range entries(t, archive) {
+		if header.Name == dir+"/want/nodes" {
+			return true
+		}
+	}
+	return false
+}
+
+// commitOf returns the commit after which an archive is named.
+func commitOf(archive string) string { return strings.TrimSuffix(filepath.Base(archive), ".tar.gz") }
 
 // create creates one entry of an archive.
 func (r *relocation) create(header *tar.Header, content io.Reader) error {

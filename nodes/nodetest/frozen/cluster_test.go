@@ -39,17 +39,19 @@ func TestMain(m *testing.M) {
 // cluster is a copy of a frozen cluster, on which this version runs.
 type cluster struct {
 	*relocation
+	dir   string               // has the machines' home directories, and the directory want
 	nodes map[string]*exec.Cmd // by name, which is also the machine's
 }
 
-// thaw copies the cluster in an archive. It starts no node.
-func thaw(t *testing.T, archive string) *cluster {
+// thaw copies the cluster in the directory dir of an archive. It starts no node.
+func thaw(t *testing.T, archive, dir string) *cluster {
 	needs.PrintLogFiles(t)
 	c := &cluster{relocation: newRelocation(t), nodes: map[string]*exec.Cmd{}}
+	c.dir = filepath.Join(c.root, dir)
 	c.extract(archive)
 
 	// Under an earlier clock, expired keys would be alive, and the history would lie in the future.
-	dump, err := os.Stat(filepath.Join(c.root, "want", "dump.jsonl"))
+	dump, err := os.Stat(filepath.Join(c.dir, "want", "dump.jsonl"))
 	check(t, err)
 	if time.Now().Before(dump.ModTime()) {
 		needs.Missing(t, "this machine's clock is behind the archive's date,", dump.ModTime())
@@ -59,7 +61,7 @@ func thaw(t *testing.T, archive string) *cluster {
 
 // want returns the content of a file in the directory want, or "" if the release did not write it.
 func (c *cluster) want(name string) string {
-	text, err := os.ReadFile(filepath.Join(c.root, "want", name))
+	text, err := os.ReadFile(filepath.Join(c.dir, "want", name))
 	if !errors.Is(err, fs.ErrNotExist) {
 		check(c.t, err)
 	}
@@ -75,7 +77,7 @@ func (c *cluster) wantRows(name string) (rows [][]string) {
 }
 
 func (c *cluster) dataDir(node string) string {
-	return filepath.Join(c.root, node, ".local/share/dht/home", node)
+	return filepath.Join(c.dir, node, ".local/share/dht/home", node)
 }
 
 // command prepares dht on a machine.
@@ -83,7 +85,7 @@ func (c *cluster) command(ctx context.Context, machine string, args ...string) *
 	program, err := os.Executable()
 	check(c.t, err)
 
-	home := filepath.Join(c.root, machine)
+	home := filepath.Join(c.dir, machine)
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Dir = home
 	cmd.Env = append(needs.MutantVariables(),

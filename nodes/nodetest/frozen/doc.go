@@ -19,6 +19,12 @@
 //	undo           the command that the release printed after a delete
 //	undone.jsonl   dht dump of the deleted keys
 //
+// Since 0.15.0 an archive has a second cluster in the directory one-copy, with its own directory want. Its nodes linux
+// and mac keep one copy of each key. They were killed while one transaction across both was pending, and another had
+// committed but still locked its key on mac. Besides nodes, dump.jsonl and transactions, it has:
+//
+//	locked         pending|committed KEY KEY COUNT: the state of the primary, and the value that both keys must get
+//
 // The archives age. Their TTLs and their history last until 2100 or longer. No flag extends the life of a certificate,
 // so those expire, and the nodes must then renew them, as they must for a user.
 package frozen

@@ -23,8 +23,8 @@ import (
 const (
 	// adminMachine has the CA key and the admin's login.
 	adminMachine = "linux"
-	// counterPrefix begins the keys of the interrupted transactions, which the frozen dump lacks.
-	counterPrefix = "txn/"
+	// counterMark is part of each key of the interrupted transactions, which the frozen dump lacks.
+	counterMark = "txn/"
 	// exitRefused is the exit status of a request that the login may not make.
 	exitRefused = 4
 )
@@ -40,9 +40,9 @@ func TestFormat_WholeClusters(t *testing.T) {
 	}
 
 	for _, archive := range archives {
-		t.Run(strings.TrimSuffix(filepath.Base(archive), ".tar.gz"), func(t *testing.T) {
+		t.Run(commitOf(archive), func(t *testing.T) {
 			t.Parallel()
-			c := thaw(t, archive)
+			c := thaw(t, archive, ".")
 			wasMoving := c.isMoving(adminMachine)
 			c.startNodes()
 
@@ -59,23 +59,35 @@ func TestFormat_WholeClusters(t *testing.T) {
 			c.checkDumpLoads()
 
 			c.stopNodes()
-			for name := range c.nodes {
-				_, err := c.run(name, nil, "fsck", c.dataDir(name))
-				check(t, err)
-			}
+			c.checkDataDirs()
 		})
 	}
 }
 
+// checkDataDirs checks that dht fsck finds no damage. The nodes must have stopped.
+func (c *cluster) checkDataDirs() {
+	for name := range c.nodes {
+		_, err := c.run(name, nil, "fsck", c.dataDir(name))
+		check(c.t, err)
+	}
+}
+
+// counters returns the values of the keys that the interrupted transactions increment.
+func (c *cluster) counters() map[string]int {
+	counts := map[string]int{}
+	for _, e := range parse[entry](c.t, c.retry(adminMachine, "dump")) {
+		if e.isCounter() {
+			count, err := strconv.Atoi(e.Value)
+			check(c.t, err)
+			counts[e.Key] = count
+		}
+	}
+	return counts
+}
+
 // checkTransactions checks that the interrupted transactions are whole, and that none that had committed is lost.
 func (c *cluster) checkTransactions() {
-	counts := map[string]int{}
-	for _, e := range parse[entry](c.t, c.retry(adminMachine, "dump", "--prefix", counterPrefix)) {
-		count, err := strconv.Atoi(e.Value)
-		check(c.t, err)
-		counts[e.Key] = count
-	}
-
+	counts := c.counters()
 	for _, row := range c.wantRows("transactions") {
 		first, second := row[0], row[1]
 		committed, err := strconv.Atoi(row[2])
@@ -97,12 +109,13 @@ type entry struct {
 	Expires        int64
 }
 
+func (e entry) isCounter() bool { return strings.Contains(e.Key, counterMark) }
+
 // checkKeys checks that two dumps have the same keys, values and expiry times. So a deleted or expired key that has
 // returned is an error too.
 func (c *cluster) checkKeys(what, gotDump, wantDump string) {
 	c.t.Helper()
-	isCounter := func(e entry) bool { return strings.HasPrefix(e.Key, counterPrefix) }
-	got := slices.DeleteFunc(parse[entry](c.t, gotDump), isCounter)
+	got := slices.DeleteFunc(parse[entry](c.t, gotDump), entry.isCounter)
 	want := parse[entry](c.t, wantDump)
 	if len(want) == 0 {
 		c.t.Fatalf("the archive has no keys to compare with %s", what)
@@ -220,7 +233,7 @@ func (c *cluster) checkDumpLoads() {
 		c.t.Fatalf("keys are left after deleting all:\n%s", left)
 	}
 
-	c.retry(adminMachine, "load", filepath.Join(c.root, "want", "dump.jsonl"))
+	c.retry(adminMachine, "load", filepath.Join(c.dir, "want", "dump.jsonl"))
 	c.checkKeys("the dump after the load", c.retry(adminMachine, "dump"), c.want("dump.jsonl"))
 }
 
