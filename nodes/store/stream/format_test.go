@@ -37,7 +37,7 @@ func TestOpen_NewerFormat(t *testing.T) {
 	}
 }
 
-// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.13.0 have written.
+// TestOpen_ReleasedFormat opens streams that releases 0.3.0 to 0.15.0 have written.
 func TestOpen_ReleasedFormat(t *testing.T) {
 	const settings = `{"entries":[]}`
 	t.Run("0.3.0", func(t *testing.T) { testReleasedFormat(t, "0a1b54d", "", nil) })
@@ -79,7 +79,7 @@ staged{"written":"01a2c71e-e904-7000-af56-5371233ef8ad","update":"delete","size"
 		}
 	})
 	// This node was killed too.
-	t.Run("0.9.0 to 0.13.0", func(t *testing.T) {
+	t.Run("0.9.0 to 0.15.0", func(t *testing.T) {
 		const settings = `{"entries":{"node/linux":{"version":1798761301043,"value":{"tcp":"127.0.0.1:21258"}}},` +
 			`"imported_users":null}`
 		o := options(t)
