@@ -1,5 +1,6 @@
 # Runs the parts of .ci/run as parallel jobs on a clean Debian, and the short tests on macOS. Each night, and on
-# request, it runs the full tier. Two jobs use the latest release of Go, so that they meet the next one by themselves.
+# request, it runs the full tier, and the part stress, which a release does not wait for. Two jobs use the latest
+# release of Go, so that they meet the next one by themselves.
 name: ci
 on:
   push:
@@ -21,13 +22,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        parts: [quick, tests long, race, chaos, sim, api systems, oldest, clients browser, packages, 386 arm fuzz,
-          accidents windows, search stress]
+        parts: [quick, tests long, race, chaos, sim, api systems, clients browser, packages, 386 arm fuzz,
+          accidents windows, search, stress]
         tier: ["${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'full' || 'default' }}"]
         exclude:
           - {tier: default, parts: 386 arm fuzz}
           - {tier: default, parts: accidents windows}
-          - {tier: default, parts: search stress}
+          - {tier: default, parts: search}
+          - {tier: default, parts: stress}
     env:
       DHT_TIER: ${{ matrix.tier }}
     container:

@@ -52,8 +52,13 @@ var buildingClock sync.Mutex
 
 // buildClock builds the program with a wall clock that can be set while it runs. As on a real machine, the monotonic
 // clock is unaffected. An overlay patches package time, so the Go installation is not modified.
+//
+// That compiles nearly every package again, so the calling test runs only in the full tier of CI. TestSimulation_Clocks
+// and the tests that set host.Options.Now guard each change.
 func buildClock(t *testing.T) (program string) {
 	t.Helper()
+	needs.FullTier(t)
+
 	buildingClock.Lock()
 	defer buildingClock.Unlock()
 	root, err := needs.InstalledGo(t, "env", "GOROOT").Output()
