@@ -1,4 +1,4 @@
-package restore_test
+package integration_test
 
 import (
 	"context"
