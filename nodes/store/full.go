@@ -157,7 +157,13 @@ func (f *files) appendUsingSpare(batch []Entry, rank spaceRank) error {
 // appendAbove appends a batch, and leaves floor bytes of the spare space.
 func (f *files) appendAbove(floor int64, batch []Entry) error {
 	f.encode(batch)
-	return f.spend(int64(len(f.lines)), floor, f.withoutBlanks(func() error { return f.active.Append(f.lines) }))
+	n := int64(len(f.lines))
+	rest := f.spare.size.Load() - n
+	err := f.spend(n, floor, f.withoutBlanks(func() error { return f.active.Append(f.lines) }))
+
+	// spend frees more than the batch needs. Take that back before another program does.
+	_ = f.spare.fill(rest)
+	return err
 }
 
 // withoutBlanks returns a function that calls write while the active segment adds no padding after its lines, which

@@ -114,11 +114,11 @@ func TestJournalEnd_NotRecorded(t *testing.T) {
 	disk, expected := segments(t)
 	now := storetest.NewHarness(t, nil).Now
 	noted := disk.Content(ownerFile)
-	at := bytes.Index(noted, []byte(`,"end":`))
-	if at < 0 {
+	before, _, ok := bytes.Cut(noted, []byte(`,"end":`))
+	if !ok {
 		t.Fatalf("node.json lacks the end of the journal: %s", noted)
 	}
-	disk.SetContent(ownerFile, append(bytes.Clone(noted[:at]), "}\n"...))
+	disk.SetContent(ownerFile, append(bytes.Clone(before), "}\n"...))
 	r, err := store.Check("data", store.Options{FS: disk, Now: now})
 	if err != nil || len(r.Damage) > 0 {
 		t.Fatalf("Check = %+v, %v; want no damage", r, err)

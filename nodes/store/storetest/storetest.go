@@ -223,10 +223,10 @@ func testGetAll(t *testing.T, h *Harness) {
 
 func testInOrder(t *testing.T, h *Harness) {
 	var group sync.WaitGroup
-	want := ""
+	var want strings.Builder
 	for i := range 50 {
 		text := fmt.Sprintf("%d,%d,", 2*i, 2*i+1)
-		want += text
+		want.WriteString(text)
 		a, b, _ := bytes.Cut([]byte(text), []byte(","))
 		group.Add(1)
 		h.Store.Apply([]events.Change{appending(h, "k", string(a)+","), appending(h, "k", string(b))}, func(err error) {
@@ -237,8 +237,8 @@ func testInOrder(t *testing.T, h *Harness) {
 		})
 	}
 	group.Wait()
-	if r, err := h.Store.Get([]byte("k")); err != nil || string(r.Value) != want {
-		t.Fatalf("got %q, %v, want %q", r.Value, err, want)
+	if r, err := h.Store.Get([]byte("k")); err != nil || string(r.Value) != want.String() {
+		t.Fatalf("got %q, %v, want %q", r.Value, err, want.String())
 	}
 }
 
