@@ -22,39 +22,15 @@ import (
 // are read afterwards, in batches.
 const maxBytesWithHolds = 256 << 10
 
-// holdPlan is what an attempt with a conflict has learned for the holds of the next.
-type holdPlan struct {
-	onlyRead map[string]bool // the keys that it has not written, whose holds are shared
-	bytes    int             // of the values that it has read
-}
-
-// update records the entries of an attempt that has had a conflict.
-func (p *holdPlan) update(entries map[string]*entry) {
-	p.onlyRead = map[string]bool{}
-	p.bytes = 0
-	for key, e := range entries {
-		p.onlyRead[key] = !e.written
-		p.bytes += len(e.read.Value)
-	}
-}
-
 // readHeld holds keys, and is otherwise like readAll. The caller must call [attempts.endHolds], even after an error.
 func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry, error) {
-	omitsValues := a.omitsValues || len(keys) > MaxAcrossOwners || a.holds.bytes > maxBytesWithHolds
 	a.held = keys
-	answers, err := a.requestHolds(omitsValues)
+	answers, err := a.requestHolds()
 	if err != nil {
 		return nil, err
 	}
 
 	// Read what the holds have not returned. A key whose coordinator has failed is read without a hold.
-	if omitsValues != a.omitsValues {
-		for key, answer := range answers {
-			if answer.Status == events.StatusFound {
-				delete(answers, key)
-			}
-		}
-	}
 	isRead := func(key []byte) bool { return answers[string(key)].Status != "" }
 	get := events.Request{Head: a.omitsValues, Raw: true}
 	entries, err := a.readAll(slices.DeleteFunc(slices.Clone(keys), isRead), get, memory)
@@ -73,8 +49,8 @@ func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry
 	return entries, err
 }
 
-// requestHolds requests a hold on each key in a.held, and returns the answers that arrive in time, by key.
-func (a *attempts) requestHolds(omitsValues bool) (map[string]events.Answer, error) {
+// requestHolds requests a hold on each key in a.held, and returns the complete answers that arrive in time.
+func (a *attempts) requestHolds() (map[string]events.Answer, error) {
 	var mu sync.Mutex
 	answers := make(map[string]events.Answer, len(a.held))
 	isCollecting := true
@@ -82,15 +58,17 @@ func (a *attempts) requestHolds(omitsValues bool) (map[string]events.Answer, err
 
 	hold := func(key []byte) events.Request {
 		r := paxos.HoldKey(key)
-		r.Shared = a.holds.onlyRead[string(key)]
-		r.Head = omitsValues
+		r.Shared = a.readOnly || a.onlyRead[string(key)]
+		r.Head = a.omitsValues
+		r.Limit = max(1, maxBytesWithHolds/len(a.held))
 		return r
 	}
 	collect := func(key []byte, answer events.Answer, err error) {
 		mu.Lock()
 		defer mu.Unlock()
+		lacksValue := !a.omitsValues && answer.Bytes > int64(len(answer.Value))
 		switch {
-		case !isCollecting:
+		case !isCollecting, lacksValue:
 		case err == nil:
 			answer.Value = bytes.Clone(answer.Value)
 			answers[string(key)] = answer
