@@ -54,3 +54,20 @@ func TestHolds_ReadersDoNotStarveWriters(t *testing.T) {
 		t.Error("after all readers have left, the next ones do not share the key")
 	}
 }
+
+// A hold refuses only the conditional writes of transactions. A fence that it refused would look like a missing lock.
+func TestHolds_OtherRequests(t *testing.T) {
+	var h replica.Holds
+	h.Begin(holdAt(2, false))
+	for name, r := range map[string]events.Request{
+		"a fence":                 {Update: events.UpdateRead, Raw: true, Fence: events.Version{1}},
+		"a check within a step":   {Update: events.UpdateRead, Raw: true, If: events.IfAbsent},
+		"an unconditional write":  {Update: events.UpdateSet, Raw: true},
+		"a write that is not raw": {Update: events.UpdateSet, If: events.IfAbsent, Priority: events.Version{3}},
+		"an older ordinary write": {Update: events.UpdateSet, Priority: events.Version{1}},
+	} {
+		if h.Refuses(&r) || h.Admits(&r) {
+			t.Errorf("%s: Refuses = %t, Admits = %t; want neither", name, h.Refuses(&r), h.Admits(&r))
+		}
+	}
+}

@@ -51,30 +51,12 @@ func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry
 
 // requestHolds requests a hold on each key in a.held, and returns the complete answers that arrive in time.
 func (a *attempts) requestHolds() (map[string]events.Answer, error) {
-	var mu sync.Mutex
-	answers := make(map[string]events.Answer, len(a.held))
-	isCollecting := true
-	var stuck error
-
 	hold := func(key []byte) events.Request {
 		r := paxos.HoldKey(key)
 		r.Shared = a.readOnly || a.onlyRead[string(key)]
 		r.Head = a.omitsValues
 		r.Limit = max(1, maxBytesWithHolds/len(a.held))
 		return r
-	}
-	collect := func(key []byte, answer events.Answer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		lacksValue := !a.omitsValues && answer.Bytes > int64(len(answer.Value))
-		switch {
-		case !isCollecting, lacksValue:
-		case err == nil:
-			answer.Value = bytes.Clone(answer.Value)
-			answers[string(key)] = answer
-		case replica.IsStuck(err):
-			stuck = err
-		}
 	}
 
 	// A write needs the keys' coordinators anyway. But one that hangs must not fail a read, so that waits only until its
@@ -83,12 +65,43 @@ func (a *attempts) requestHolds() (map[string]events.Answer, error) {
 	if a.readOnly {
 		wait = a.holdTimeout()
 	}
-	a.coordinator.Await(a.sendToHeld(hold, wait, collect), wait)
+	collected := &holdAnswers{omitsValues: a.omitsValues, byKey: make(map[string]events.Answer, len(a.held))}
+	a.coordinator.Await(a.sendToHeld(hold, wait, collected.add), wait)
+	return collected.take()
+}
 
-	mu.Lock()
-	defer mu.Unlock()
-	isCollecting = false
-	return answers, stuck
+// holdAnswers collects the answers to the holds of one attempt. It is safe for concurrent use.
+type holdAnswers struct {
+	omitsValues bool // no values were requested
+
+	mu    sync.Mutex
+	byKey map[string]events.Answer // nil after take
+	stuck error
+}
+
+// add keeps a copy of an answer, if it is complete and in time.
+func (h *holdAnswers) add(key []byte, answer events.Answer, err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+
+	lacksValue := !h.omitsValues && answer.Bytes > int64(len(answer.Value))
+	switch {
+	case h.byKey == nil, lacksValue:
+	case err == nil:
+		answer.Value = bytes.Clone(answer.Value)
+		h.byKey[string(key)] = answer
+	case replica.IsStuck(err):
+		h.stuck = err
+	}
+}
+
+// take returns the answers so far, and an error if a key stays locked until a node is back.
+func (h *holdAnswers) take() (map[string]events.Answer, error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	answers := h.byKey
+	h.byKey = nil
+	return answers, h.stuck
 }
 
 // holdTimeout returns how long a hold lasts at most.

@@ -328,6 +328,23 @@ func TestHold_NotGrantedAfterDeadline(t *testing.T) {
 	})
 }
 
+// Only a complete answer stands for its key, and it outlives the buffer that it came in.
+func TestHoldAnswers(t *testing.T) {
+	h := holdAnswers{byKey: map[string]events.Answer{}}
+	buffer := []byte("value")
+	h.add([]byte("complete"), events.Answer{Status: events.StatusFound, Value: buffer}, nil)
+	h.add([]byte("too large"), events.Answer{Status: events.StatusFound, Bytes: 5}, nil)
+	h.add([]byte("failed"), events.Answer{}, events.ErrOwnerOffline)
+	h.add([]byte("stuck"), events.Answer{}, replica.StuckError("mac", []byte("stuck")))
+	clear(buffer)
+
+	answers, err := h.take()
+	h.add([]byte("late"), events.Answer{Status: events.StatusAbsent}, nil)
+	if len(answers) != 1 || string(answers["complete"].Value) != "value" || !replica.IsStuck(err) {
+		t.Errorf("got %v and %v, want only the complete answer, and the stuck key's error", answers, err)
+	}
+}
+
 // Values that are too large to come with the holds are read all the same.
 func TestHold_LargeValues(t *testing.T) {
 	atOneAndThreeCopies(t, "read", func(t *testing.T, f *fixture) {
