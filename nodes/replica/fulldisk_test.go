@@ -89,3 +89,17 @@ func TestFullDisk_WriteBack(t *testing.T) {
 		})
 	}
 }
+
+// A node that cannot write reports its locked keys, whether or not a request has met them.
+func TestFullDisk_LockedKeysAreReported(t *testing.T) {
+	linux := nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"]
+	lock := events.Request{Key: []byte("l"), Update: events.UpdateSet, Expires: events.IntentExpires, Raw: true}
+	statusesOf(linux, events.OpUpdate, lock)
+
+	for diskErr, want := range map[error]int{nil: 0, events.ErrReadOnly: 1} {
+		linux.CheckStore = func() error { return diskErr }
+		if got := linux.Info().UnresolvedKeys; got != want {
+			t.Errorf("with the disk error %v, UnresolvedKeys = %d, want %d", diskErr, got, want)
+		}
+	}
+}

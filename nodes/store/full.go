@@ -105,8 +105,8 @@ func (f *files) appendValues(batch []Entry) error {
 	}
 }
 
-// appendUsingSpare appends a batch of a rank above [rankValue]. If the disk is full and the batch would use up the space
-// that others need, it merges first.
+// appendUsingSpare appends a batch of a rank above [rankValue]. If the disk is full and the batch would use up the
+// space that others need, it merges first.
 func (f *files) appendUsingSpare(batch []Entry, rank spaceRank) error {
 	if f.full == nil {
 		_ = f.spare.fill(f.spareSize(0)) // a write-back may be a lock

@@ -189,7 +189,8 @@ func (j *Journal) Ready() error {
 	return fmt.Errorf("%w: %w", events.ErrReadOnly, j.full)
 }
 
-// IsFull reports whether the journal refuses values until it has space. Unlike [Journal.Ready], it makes no system call.
+// IsFull reports whether the journal refuses values until it has space. Unlike [Journal.Ready], it makes no system
+// call.
 func (j *Journal) IsFull() bool {
 	j.mu.RLock()
 	defer j.mu.RUnlock()

@@ -38,8 +38,8 @@ func (f *files) lockSpaceFor(batch []Entry) int64 {
 	return max(least, (needed+spareStep-1)/spareStep*spareStep)
 }
 
-// reserveForLocks sets f.lockSpace for an encoded batch. Shortening the spare space takes a sync, so f.lockSpace shrinks
-// only if the disk is full, or when the journal is idle.
+// reserveForLocks sets f.lockSpace for an encoded batch. Shortening the spare space takes a sync, so f.lockSpace
+// shrinks only if the disk is full, or when the journal is idle.
 func (f *files) reserveForLocks(batch []Entry) {
 	if needed := f.lockSpaceFor(batch); needed > f.lockSpace.Load() || f.full != nil {
 		f.lockSpace.Store(needed)
