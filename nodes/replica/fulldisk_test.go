@@ -103,3 +103,30 @@ func TestFullDisk_LockedKeysAreReported(t *testing.T) {
 		}
 	}
 }
+
+// decidingStore decides all changes, and then fails to store them.
+type decidingStore struct{ replica.Store }
+
+func (s decidingStore) Apply(changes []events.Change, done func(error)) {
+	for _, c := range changes {
+		current, _ := s.Get(c.Key)
+		c.Decide(current)
+	}
+	done(events.ErrReadOnly)
+}
+
+// A lock whose release has failed stays known, and one that has failed itself is not reported.
+func TestFullDisk_FailedWritesChangeNoLock(t *testing.T) {
+	linux := nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"]
+	set := func(key string, expires int64) events.Request {
+		return events.Request{Key: []byte(key), Update: events.UpdateSet, Expires: expires, Raw: true}
+	}
+	statusesOf(linux, events.OpUpdate, set("l1", events.IntentExpires))
+	linux.Store = decidingStore{linux.Store}
+	linux.CheckStore = func() error { return events.ErrReadOnly }
+
+	statusesOf(linux, events.OpUpdate, set("l1", 0), set("l2", events.IntentExpires))
+	if known, count := linux.HoldsIntent([]byte("l1")), linux.Info().UnresolvedKeys; !known || count != 1 {
+		t.Errorf("l1 is known as locked: %t, UnresolvedKeys = %d; want true and 1", known, count)
+	}
+}
