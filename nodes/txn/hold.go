@@ -24,6 +24,10 @@ const maxBytesWithHolds = 256 << 10
 
 // readHeld holds keys, and is otherwise like readAll. The caller must call [attempts.endHolds], even after an error.
 func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry, error) {
+	if a.priority.IsZero() {
+		a.priority = a.newPriority()
+	}
+
 	a.held = keys
 	answers, err := a.requestHolds()
 	if err != nil {
@@ -47,6 +51,17 @@ func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry
 		}
 	}
 	return entries, err
+}
+
+// newPriority returns a new version, whose time is set back by the age of the transaction; see
+// [events.Request.Priority].
+func (a *attempts) newPriority() events.Version {
+	const timeBytes = 6 // a version begins with its time
+	priority := a.node.Clock.Next()
+	age := a.node.Clock.Now().Sub(a.begun)
+	then := events.LastAt(priority.Time().Add(-age))
+	copy(priority[:timeBytes], then[:])
+	return priority
 }
 
 // requestHolds requests a hold on each key in a.held, and returns the complete answers that arrive in time.

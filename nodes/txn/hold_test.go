@@ -271,6 +271,18 @@ func TestHold_OldestWins(t *testing.T) {
 	}
 }
 
+// The transaction that has begun first goes first, even if it has its conflict later.
+func TestHold_PriorityIsAge(t *testing.T) {
+	inCluster(t, "age", 3, func(t *testing.T, f *fixture) {
+		now := f.node.Clock.Now()
+		young := (&attempts{Manager: f.Manager, begun: now}).newPriority()
+		old := (&attempts{Manager: f.Manager, begun: now.Add(-time.Second)}).newPriority()
+		if old.Compare(young) >= 0 {
+			t.Errorf("the older transaction has the priority %s, want it below %s", old, young)
+		}
+	})
+}
+
 // Transactions on overlapping keys all commit over a slow link: one on all keys, and others on two each.
 func TestHold_WideBesideNarrow(t *testing.T) {
 	atOneAndThreeCopies(t, "add", func(t *testing.T, f *fixture) {
