@@ -116,8 +116,8 @@ func (s *scanner) bytes(name []byte) ([]byte, error) {
 	return s.Text()
 }
 
-// null skips a JSON null, which counts as an absent field, and reports whether there was one. It does not accept a null
-// for the fields value and value64.
+// null skips a JSON null in an answer, where it counts as an absent field, and reports whether there was one. It does
+// not accept a null for the fields value and value64.
 func (s *scanner) null(name []byte) bool {
 	return string(name) != "value" && string(name) != "value64" && s.Literal("null")
 }

@@ -48,7 +48,8 @@ func TestDecodeRequests_ErrorNamesField(t *testing.T) {
 		`{"key":"a","id":"` + strings.Repeat("i", 65) + `"}`: "id",
 		`{"key":7}`:                                          "key",
 		`{"key64":"a"}`:                                      "key64",
-		`{"key":"a","value":null}`:                           "value",
+		`{"key":"a","x-TTL":60000}`:                          "x-TTL",
+		`{"key":"a","x-expires":60000}`:                      "x-expires",
 		`{"key":"a","value":{"x":1}}`:                        "value",
 		`{"key":"a","size":"1"}`:                             "size",
 		`{"key":"a","size":1e1}`:                             "size",
@@ -115,6 +116,9 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpGet, `"key":"a",` + v, "version"},
 		{events.OpGet, `"key":"a","old":true`, "old"},
 		{events.OpDelete, `"key":"a",` + v + "," + common, ""},
+		{events.OpDelete, `"key":"a",` + v, "version"},
+		{events.OpPut, `"key":"a","value":"v",` + v, "version"},
+		{events.OpDelete, `"key":"a","value":null`, ""},
 		{events.OpDelete, `"key":"a","expires":1`, "expires"},
 		{events.OpDelete, `"key":"a","value64":""`, "value"},
 		{events.OpKeys, `"prefix":"a","after":"b","limit":1,` + common, ""},
@@ -239,6 +243,10 @@ func TestDecodeRequestsOf_NeedsAValue(t *testing.T) {
 		{events.OpPut, `{"key":"a"}` + "\n", false},
 		{events.OpPut, `{"key":"a","size":1}` + "\nv" + `{"key":"b"}`, false},
 		{events.OpUpdate, `{"key":"a","update":"set"}`, false},
+		{events.OpPut, `{"key":"a","value":null}`, false},
+		{events.OpPut, `{"key":"a","value":null}` + "\n" + `{"key":"b","value":"v"}`, false},
+		{events.OpCommit, `{"key":"a","update":"set","value":null}`, false},
+		{events.OpPut, `{"key":"a","value":null,"value64":"YQ=="}`, true},
 		{events.OpPut, `{"key":"a","value":""}`, true},
 		{events.OpPut, `{"key":"a","value64":""}`, true},
 		{events.OpPut, `{"key":"a","size":0}`, true},
@@ -253,6 +261,46 @@ func TestDecodeRequestsOf_NeedsAValue(t *testing.T) {
 		isRefused := errors.Is(err, events.ErrBadRequest) && strings.Contains(err.Error(), "has no value")
 		if (err == nil) != tt.accepted || isRefused == tt.accepted {
 			t.Errorf("%s %q: got %v, want accepted = %v", tt.op, tt.message, err, tt.accepted)
+		}
+	}
+}
+
+// Each line of a message is an entry, unless it is the value of the one before.
+func TestDecodeRequestsOf_Entries(t *testing.T) {
+	for _, tt := range []struct {
+		op            events.Op
+		message, want string
+	}{
+		{events.OpDelete, `{"key":"a"}|{"key":"b"}`, "a= b="},
+		{events.OpGet, `{"key":"a"}|{"key":"b"}|`, "a= b="},
+		{events.OpUpdate, `{"key":"a","update":"delete"}|{"key":"b","update":"set"}|v`, "a= b=v"},
+		{events.OpCommit, `{"key":"a","update":"delete","value":null}|{"key":"b","update":"set","value":"v"}`, "a= b=v"},
+		{events.OpCommit, `|    {"key":"a","update":"set","value":"v"}|    `, "a=v"},
+		{events.OpPut, `{"key":"a","size":1}|v|`, "a=v"},
+		{events.OpPut, `{"key":"a"}|v `, "a=v "},
+	} {
+		reqs, err := events.DecodeRequestsOf(tt.op, []byte(strings.ReplaceAll(tt.message, "|", "\n")))
+		var got []string
+		for _, r := range reqs {
+			got = append(got, string(r.Key)+"="+string(r.Value))
+		}
+		if err != nil || strings.Join(got, " ") != tt.want {
+			t.Errorf("%s %s: got %q, %v; want %q", tt.op, tt.message, got, err, tt.want)
+		}
+	}
+}
+
+func TestCheckExpires(t *testing.T) {
+	for expires, want := range map[int64]string{
+		0:             "",
+		1:             "looks like a duration",
+		60_000:        "looks like a duration",
+		1_800_000_000: "write 1800000000000",
+		1e11:          "",
+	} {
+		err := events.CheckExpires(expires)
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("CheckExpires(%d) = %v, want %q", expires, err, want)
 		}
 	}
 }

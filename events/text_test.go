@@ -43,7 +43,7 @@ func TestRequests_RejectsInvalidText(t *testing.T) {
 		`"key64":"YQ"`, `"key64":"YQ="`, `"key64":"YQ== "`, `"key64":"-_8="`, `"key64":1`,
 		`"key":"a","key":"a"`, `"key":"a","key64":"YQ=="`, `"value":"a","value64":"YQ=="`,
 		`"prefix":"a","prefix64":"YQ=="`, `"id":"a","id64":"YQ=="`,
-		`"value":null`, `"value64":null`, `"key":nul`, `"key":NULL`,
+		`"value":nul`, `"key":nul`, `"key":NULL`,
 		`"key":"a",`, `,"key":"a"`, `"key":"a" "id":"b"`, `"key" "a"`, `"key":`, `"key"`, `key:"a"`, `"key":"a"}}`,
 	} {
 		wantRejected(t, "{"+head+"}")
