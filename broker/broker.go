@@ -72,6 +72,7 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 
 	// Bind errors reach only Fatalf, whose default exits the process.
 	log := newLogger(o.Logger)
+	log.denied = o.Denied
 	s.SetLoggerV2(log, false, false, false)
 	s.Start()
 
@@ -220,6 +221,7 @@ type logger struct {
 	errorCount atomic.Int64 // errors logged; the first failed dial of each address is one; see Connecting
 
 	collisions collisions
+	denied     func(Denial) // may be nil
 }
 
 var _ server.Logger = (*logger)(nil)
@@ -252,6 +254,11 @@ func (l *logger) Warnf(format string, v ...any) {
 // Errorf logs at debug level. The server reports failed dials as errors, but offline peers are normal here.
 func (l *logger) Errorf(format string, v ...any) {
 	l.log.Debug(fmt.Sprintf(format, v...))
+	if d, ok := parseDenial(format, v); ok && l.denied != nil {
+		l.denied(d)
+		return
+	}
+
 	for _, arg := range v {
 		l.noteRefusal(arg)
 	}

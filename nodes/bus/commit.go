@@ -25,7 +25,7 @@ var errNotAtomic = events.SubcodeNotAtomic.Errorf(
 
 // handleCommit starts the commit in m, and sends exactly one reply.
 func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
-	if !s.admitReplySubject(m.Reply) {
+	if !s.admitReplySubject(m.Reply) || !s.admitClientWrite(op, m) {
 		return
 	}
 

@@ -1,5 +1,5 @@
-// Package refusal counts and explains the requests of Redis clients that a node refuses, because programs often hide
-// those errors from their operators.
+// Package refusal counts and explains the requests of Redis and NATS clients that a node refuses, because programs
+// often hide those errors from their operators.
 //
 // A key can be a secret, such as a session ID. So keys leave a [Ledger] only through its log and through [ListVerb].
 package refusal
@@ -34,7 +34,7 @@ const (
 type Refusal struct {
 	Reason  Reason `json:"reason"`
 	Command string `json:"command,omitempty"` // a name that dht knows, never a client's own text
-	Key     string `json:"key,omitempty"`     // the key or channel at fault, if known; see [Shorten]
+	Key     string `json:"key,omitempty"`     // the key, channel or subject at fault, if known; see [Shorten]
 }
 
 // Shorten returns the beginning of a key as valid text.
@@ -86,7 +86,8 @@ func NewLedger(log *slog.Logger) *Ledger { return &Ledger{log: log, counts: map[
 func (l *Ledger) Add(user, client string, r Refusal) {
 	first, isFirst := l.increment(group{user, r.Reason}, r)
 	if isFirst {
-		l.log.Warn("refused a Redis request, because "+cause(first),
+		protocol := cmp.Or(explanations[r.Reason].protocol, "Redis")
+		l.log.Warn("refused a "+protocol+" request, because "+cause(first),
 			"user", user, "client", client, "command", r.Command, "reason", r.Reason, "advice", Advice(first))
 	}
 }

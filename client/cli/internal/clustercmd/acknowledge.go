@@ -57,7 +57,7 @@ func Acknowledge(a *app.App) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&noRejoin, "no-rejoin", false, "do not let the node rejoin by itself")
-	cmd.Flags().BoolVar(&refusals, "refusals", false, "clear the counts of refused Redis requests on all running nodes")
+	cmd.Flags().BoolVar(&refusals, "refusals", false, "clear the counts of refused requests on all running nodes")
 	cmd.MarkFlagsMutuallyExclusive("no-rejoin", "refusals")
 	return cmd
 }
