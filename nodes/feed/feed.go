@@ -31,6 +31,10 @@ type Vote struct {
 	Owners int            `json:"owners,omitempty"` // how many nodes vote on the key; 0 if this one decides alone
 	Sent   bool           `json:"value,omitempty"`  // the value is part of the message
 
+	// Tentative marks an expiry that only the owner's clock has found. Another owner may be writing a renewal that it
+	// has decided in time, and that this owner has yet to receive.
+	Tentative bool `json:"tentative,omitempty"`
+
 	encoded []byte // the JSON of the fields above, if a Source has cached it
 }
 
@@ -42,7 +46,8 @@ const (
 	Write Kind = ""     // a client wrote it
 	Copy  Kind = "copy" // a read or repair brought it to an owner that lacked it
 	Held  Kind = "held" // the owner had it already, or has just become an owner
-	// Unsure is the expiry of a value that may have been replaced on another node. Only a read can confirm it.
+	// Unsure is the expiry of a value that may have been replaced on another node, or by a write that this node has
+	// under way. Only a read can confirm it.
 	Unsure Kind = "unsure"
 )
 

@@ -46,11 +46,17 @@ type State struct {
 // A chosen put or delete is reported only if it, or an older candidate that it replaces, is new. A chosen expiry is
 // reported in any state.
 //
+// A quorum of [Vote.Tentative] votes does not choose an expiry, because the remaining owner may be the proposer of a
+// renewal. It also takes the votes of all owners that the subscriber can hear, or the vote of a write that has found the
+// value expired. Otherwise the expiry is new, so that a read decides.
+//
 // An expiry is unsure if its key is moving: the value has expired on one node, but another may have replaced it before.
-// Such a vote never counts toward a quorum. It arrives as new, so that a read confirms it, unless [Handler.Lacks]
-// reports that the subscriber has the change already.
+// It is also unsure on a node that is writing the key. Such a vote never counts toward a quorum. It arrives as new, so
+// that a read confirms it, unless [Handler.Lacks] reports that the subscriber has the change already.
 type learner struct {
 	changed func(Change)
+	// unheard returns how many owners of a key have broken streams.
+	unheard func(key []byte) int
 
 	keys    map[string]*keyState
 	order   []string             // the names in keys, oldest first, for eviction
@@ -92,6 +98,7 @@ type candidate struct {
 	quorum    bool          // some ballot has a quorum of votes
 	isNew     bool          // it was not chosen before the subscription, so it is a change once it is chosen
 	suspect   bool          // it is a copy whose write may be hidden in a gap of some stream
+	isWritten bool          // some vote is for a write, rather than for a copy or a tentative expiry
 
 	// refutable marks an unsure expiry of a key with one copy. If a read finds a newer tombstone, the value was replaced
 	// and has not expired. With several copies that proves nothing, since a read of an expired value writes a tombstone.
@@ -140,6 +147,9 @@ func (l *learner) add(v *Vote, isNew, suspect bool, now time.Duration) (withinLi
 	c.count(v)
 	c.isNew = c.isNew || isNew
 	switch {
+	case c.quorum && c.Type == events.EventExpire && !c.isWritten && len(c.voters) < v.Owners-l.unheard(v.Key):
+		c.isNew = true
+		l.pending[string(v.Key)] = k
 	case c.quorum && (c.Type == events.EventExpire || k.hasNews(i)):
 		l.decide(k, i)
 	case c.isPending():
@@ -154,6 +164,8 @@ func (c *candidate) count(v *Vote) {
 		c.refutable = v.Owners == 0 // the voter decides alone
 		return
 	}
+
+	c.isWritten = c.isWritten || v.Kind == Write && !v.Tentative
 	if slices.Contains(c.voters, voter{v.Node, v.Ballot}) {
 		return
 	}
@@ -214,6 +226,13 @@ func (l *learner) stateOf(key []byte, now time.Duration) (k *keyState, nothingLo
 func (l *learner) decide(k *keyState, i int) {
 	change := k.candidates[i].Change
 	k.decided = positionOf(&change)
+
+	// The read that confirms an expiry leaves a tombstone, which is no delete.
+	isTombstone := change.Type == events.EventDelete && !k.candidates[i].isWritten
+	if isTombstone && i > 0 && k.candidates[i-1].Type == events.EventExpire {
+		change = k.candidates[i-1].Change
+	}
+
 	l.drop(k, i+1)
 	l.changed(change)
 }

@@ -99,14 +99,11 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 	}
 
 	// A value that is absent or has expired is stored as a tombstone, because an answer may report it absent. One that
-	// has just expired under an intent is not: no request has read it, and watchers would take a tombstone for a
-	// delete. The owners announce its expiry, which they would omit for an older one that is soon replaced.
+	// has expired under an intent is not: no request has read it, and watchers would take a tombstone for a delete. The
+	// owners announce its expiry.
 	result.replacesIntent = changes && base.IsIntent()
-	liveAt := e.now
-	if result.replacesIntent {
-		liveAt = e.now.Add(-replica.AnnouncedWithin / 2)
-	}
-	if !result.record.Live(liveAt) {
+	expiredUnderIntent := result.replacesIntent && result.record.HasEnded(e.now)
+	if !result.record.Live(e.now) && !expiredUnderIntent {
 		result.record = events.Record{Version: result.record.Version, Deleted: true}
 	}
 	if !base.Live(e.now) {

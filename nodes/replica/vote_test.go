@@ -222,6 +222,8 @@ type localProposer struct{ idle bool }
 
 func (localProposer) Unlocked([]byte) {}
 
+func (localProposer) IsProposing([]byte) bool { return false }
+
 func (p localProposer) IfIdle(_ []byte, f func()) bool {
 	if p.idle {
 		f()

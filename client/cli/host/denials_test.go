@@ -9,6 +9,7 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"dht/client"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -17,10 +18,6 @@ func TestAccess_WriteFromDefaultInbox(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
 	writer := l.logInToNATS(t, "writer")
-	embedded, err := l.Connect()
-	if err != nil {
-		t.Fatal(err)
-	}
 	add := func(n int) []byte { return fmt.Appendf(nil, `{"key":"visits","update":"add","value":"%d"}`, n) }
 	needs.Until(t, "the node serves", func() bool {
 		_, err := writer.Request("dht.any.update", add(0), needs.Patience)
@@ -32,9 +29,16 @@ func TestAccess_WriteFromDefaultInbox(t *testing.T) {
 		if err != nil || writer.Flush() != nil {
 			t.Fatal(err)
 		}
-		if _, err := embedded.Request(subject, add(10), needs.Patience); err != nil {
-			t.Errorf("%s from the node's own process: %v", subject, err)
-		}
+	}
+
+	// The node's own process has an inbox without a user too.
+	embedded, err := l.Connect(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer embedded.Close()
+	if err := embedded.Commit(t.Context(), client.AddEntry([]byte("visits"), 30)); err != nil {
+		t.Fatal(err)
 	}
 
 	needs.Eventually(t, func() error {
