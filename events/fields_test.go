@@ -138,7 +138,7 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpUpdate, `"key":"a","update":"add","value":"1","expires":1`, "expires"},
 		{events.OpUpdate, `"key":"a","update":"add","value":"1","old":true`, "old"},
 		{events.OpUpdate, `"key":"a","update":"append","value":"1","keep":true`, "keep"},
-		{events.OpUpdate, `"key":"a","update":"touch","expires":1,"if":"later"`, ""},
+		{events.OpUpdate, `"key":"a","update":"touch","expires":1000000000000,"if":"later"`, ""},
 		{events.OpUpdate, `"key":"a","update":"touch","value":"v"`, "value"},
 		{events.OpUpdate, `"key":"a","update":"delete","expires":1`, "expires"},
 		{events.OpUpdate, `"key":"a","update":"rename","other":"b","if":"present"`, ""},
@@ -150,7 +150,7 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpRecords, `"after":"a","upto":"b","to":"linux",` + v, ""},
 		{events.OpDigest, `"after":"a","upto":"b","value64":"AA=="`, ""},
 		{events.OpPut, `"key":"a","deleted":true`, "deleted"},
-		{events.OpUpdate, `"key":"a","update":"adopt","value":"v","expires":1,` + v, ""},
+		{events.OpUpdate, `"key":"a","update":"adopt","value":"v","expires":1000000000000,` + v, ""},
 		{events.OpUpdate, `"key":"a","update":"adopt","if":"absent",` + v, "if"},
 		{events.OpUpdate, `"update":"set","limit":1`, "limit"},
 	} {

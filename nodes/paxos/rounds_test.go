@@ -293,20 +293,36 @@ func TestProposer_ReadReportsDeleteAsLastWrite(t *testing.T) {
 	}
 }
 
+// A value that has expired under a lock is put back. Watchers get its expiry from the owners, and no delete.
+func TestProposer_RestoresAnExpiredValue(t *testing.T) {
+	scenario(t, "long ago", three, func(t *testing.T, n *network) {
+		lock := value("lock")
+		lock.Expires = events.IntentExpires
+		n.plant(lock, "linux", "mac", "android")
+
+		restore := raw(events.UpdateSet, events.Request{Value: []byte("a"), Expires: 2})
+		restore.Written = events.LastAt(time.UnixMilli(1))
+		n.start("linux", events.OpUpdate, restore)
+		n.wait(20 * time.Millisecond)
+
+		accepts := n.messages(events.OpAccept)
+		if len(accepts) == 0 || !accepts[0].Raw || accepts[0].Deleted || accepts[0].Expires != 2 {
+			t.Errorf("got the accepts %+v, want a raw one of the value", accepts)
+		}
+	})
+}
+
 // The owners tell watchers of a record according to its cause, unless the accept is raw.
 func TestProposer_WatchersSeeEveryChange(t *testing.T) {
 	set := events.Request{Update: events.UpdateSet, Value: []byte("b")}
 	touch := events.Request{Update: events.UpdateTouch, TTL: 60_000}
-	restoreExpired := raw(events.UpdateSet, events.Request{Value: []byte("a"), Expires: 2})
-	restoreExpired.Written = events.LastAt(time.UnixMilli(1))
 	for name, tt := range map[string]struct {
 		updates []events.Request
 		want    events.Cause
 	}{
-		"a write":                            {[]events.Request{set}, events.CauseWrite},
-		"a touch":                            {[]events.Request{touch}, events.CauseTouch},
-		"a write combined with a touch":      {[]events.Request{set, touch}, events.CauseWrite},
-		"a value that has expired in a lock": {[]events.Request{restoreExpired}, events.CauseWrite},
+		"a write":                       {[]events.Request{set}, events.CauseWrite},
+		"a touch":                       {[]events.Request{touch}, events.CauseTouch},
+		"a write combined with a touch": {[]events.Request{set, touch}, events.CauseWrite},
 	} {
 		scenario(t, name, three, func(t *testing.T, n *network) {
 			n.plant(value("a"), "linux", "mac", "android")

@@ -18,7 +18,7 @@ import (
 func TestReadItems(t *testing.T) {
 	for text, want := range map[string]string{
 		"": "",
-		`{"key":"a","value":"1"}` + "\n" + `{"key64":"//8=","value64":"AAE=","expires":5,"node":"x"}`: `"a"="1" "\xff\xff"="\x00\x01"@5`,
+		`{"key":"a","value":"1"}` + "\n" + `{"key64":"//8=","value64":"AAE=","expires":500000000000,"node":"x"}`: `"a"="1" "\xff\xff"="\x00\x01"@500000000000`,
 		"{\n  \"a\": \"1\"\n}\n{\"b\":\"2\"}":           `"a"="1" "b"="2"`,
 		`{"a":1,"b":true}`:                              `"a"="1" "b"="true"`,
 		`{"value":"x"}`:                                 `"value"="x"`,
