@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"dht/client/internal/transport"
 	"dht/client/monitor"
 	"dht/configs"
 	"dht/configs/certs"
@@ -62,11 +63,12 @@ func (m *Machine) queryStanding(ctx context.Context) (s standing) {
 		request, _ = files.RequestRenewal(nil)
 	}
 
-	// NATS_USER overrides this machine's login file. If it is set, a rejection shows nothing about the login in that
-	// file, so noLogin stays false.
+	// NATS_USER and a login in the server's URL override this machine's login file. A rejection then shows nothing
+	// about the login in that file, so noLogin stays false.
+	isOverridden := m.Getenv("NATS_USER") != "" || errors.Is(m.StatusErr, transport.ErrURLLogin)
 	s = standing{node: o.Node, invited: JoinedAsNode(m.Config), hasCAKey: files.HasAuthorityKey(),
 		dialsOnly: !slices.ContainsFunc(m.Nodes, func(n configs.Node) bool { return !n.Leaf }),
-		noLogin:   errors.Is(m.StatusErr, events.ErrPermission) && m.Getenv("NATS_USER") == ""}
+		noLogin:   errors.Is(m.StatusErr, events.ErrPermission) && !isOverridden}
 	s.revoked = o.Node != "" && files.Revoked(files.Certificate())
 	s.hasLeft = len(m.Status) > 0 && len(notInMap([]string{o.Node}, m.Status)) > 0
 

@@ -72,3 +72,53 @@ func TestDialNATS_WrongPasswordAndStaleAddress(t *testing.T) {
 		t.Errorf("got %q, want advice on what the library reads", text)
 	}
 }
+
+func TestURLLogin(t *testing.T) {
+	for servers, want := range map[string]string{
+		"nats://bob:secret@pi:4222":          "bob secret",
+		" bob:a%2Fb%2C@pi":                   "bob a/b,",
+		"mac,tls://bob:secret@pi,phone":      "bob secret",
+		"bob:secret@pi,bob:secret@mac":       "bob secret",
+		"bob:secret@pi,ada:secret@mac":       " ",
+		"bob:secret@pi,bob:other@mac":        " ",
+		"nats://token@pi":                    " ",
+		"nats://pi,nats://bob:secret@mac:x,": " ",
+	} {
+		if user, password := URLLogin([]string{servers}); user+" "+password != want {
+			t.Errorf("%s: got %q and %q, want %q", servers, user, password, want)
+		}
+	}
+}
+
+func TestDialNATS_LoginInURL(t *testing.T) {
+	t.Parallel()
+	authenticate := func(c broker.Credentials) (broker.Permissions, error) {
+		if c.User != "bob" || c.Password != "secret" {
+			return broker.Permissions{}, events.ErrPermission
+		}
+		return broker.Permissions{}, nil
+	}
+	b, err := broker.Open(t.Context(), broker.Options{Name: "pi", Listen: "127.0.0.1:0", Authenticate: authenticate})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	dial := func(login string) (*nats.Conn, error) {
+		options := []nats.Option{nats.UserInfo("admin", "other"), nats.Timeout(needs.Patience)}
+		server := strings.Replace(b.URL(), "://", "://"+login+"@", 1)
+		return DialNATS(t.Context(), []string{server}, options, needs.Patience)
+	}
+
+	conn, err := dial("bob:secret")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	if inbox := conn.NewInbox(); !strings.HasPrefix(inbox, "_INBOX.bob.") {
+		t.Errorf("the inbox is %s, which bob may not read", inbox)
+	}
+
+	if _, err := dial("bob:hunter2"); !errors.Is(err, ErrURLLogin) || strings.Contains(err.Error(), "hunter2") {
+		t.Errorf("got %v, want %v without the password", err, ErrURLLogin)
+	}
+}

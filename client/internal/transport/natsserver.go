@@ -5,7 +5,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"net"
-	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -110,10 +109,7 @@ func orderServers(servers []string) {
 // serverAddress returns the host and port of a server's URL, and whether the server speaks first. Over WebSocket it
 // does not.
 func serverAddress(server string) (addr string, greets bool) {
-	if !strings.Contains(server, "://") {
-		server = "nats://" + server
-	}
-	u, err := url.Parse(server)
+	u, err := parseServer(server)
 	if err != nil {
 		return "", false
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -198,7 +199,7 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 
 	o := client.Options{Servers: servers, Prefix: c.Prefix, Timeout: g.RequestTimeout(),
 		Level: g.Level(), Route: g.requestRoute(), Unshared: g.Unshared}
-	if err := setCredentials(c, g.Login, g.NamesOnlyServer(), &o); err != nil {
+	if err := setCredentials(c, g.chooseLogin(c, &o), g.NamesOnlyServer(), &o); err != nil {
 		return o, err
 	}
 	o.NATS = append(o.NATS, nats.Timeout(min(g.Timeout, time.Second)))
@@ -215,6 +216,31 @@ func (g *Flags) ClientOptions(c *configs.Config) (client.Options, error) {
 		}
 	}
 	return o, nil
+}
+
+// DirectOptions is like [Flags.ClientOptions], for a TCP connection to a node of c. It ignores a named server, whose
+// login may be meant for another cluster.
+func (g *Flags) DirectOptions(c *configs.Config) (client.Options, error) {
+	own := *g
+	own.IgnoreServer()
+	return own.ClientOptions(c)
+}
+
+// chooseLogin returns the login that overrides the environment and the login file, if there is one: that typed at a
+// prompt, or else that in the named server's URL. Direct connections to nodes then use the same login as the bus.
+func (g *Flags) chooseLogin(c *configs.Config, o *client.Options) *Login {
+	// The login of an external NATS server may be unknown to the nodes, and --tcp uses no URL.
+	user, password := transport.URLLogin(o.Servers)
+	if user == "" || len(c.NATS) > 0 || g.TCP != "" {
+		return g.Login
+	}
+
+	if g.Login == nil {
+		return &Login{user, password}
+	}
+	// The NATS library would prefer the login in the URL.
+	o.Servers = strings.Split(client.Addresses(strings.Join(o.Servers, ",")), ",")
+	return g.Login
 }
 
 // adviseUnreachable adds a suggested next step to an error about unreachable nodes. It names the cluster file if that

@@ -236,3 +236,28 @@ func TestDial_ServerThatIsOffHidesNoHandshake(t *testing.T) {
 		t.Errorf("got %v; want a failed handshake", err)
 	}
 }
+
+func TestClientOptions_LoginInURL(t *testing.T) {
+	const url = "nats://bob:secret@pi:4222"
+	t.Setenv(urlVariable, url)
+	c := createCluster(t)
+	external := *c
+	external.NATS = []string{"nats://pi:4222"}
+
+	for name, test := range map[string]struct {
+		options      func(*configs.Config) (client.Options, error)
+		config       *configs.Config
+		user, server string
+	}{
+		"overrides the file": {(&Flags{}).ClientOptions, c, "bob", url},
+		"yields to a prompt": {(&Flags{Login: &Login{"ada", "x"}}).ClientOptions, c, "ada", "nats://pi:4222"},
+		"not with --tcp":     {(&Flags{TCP: "pi:7401"}).ClientOptions, c, setup.FirstAdmin, url},
+		"external server":    {(&Flags{}).ClientOptions, &external, setup.FirstAdmin, url},
+		"direct connection":  {(&Flags{}).DirectOptions, c, setup.FirstAdmin, c.Servers()[0]},
+	} {
+		o, err := test.options(test.config)
+		if err != nil || o.User != test.user || o.Servers[0] != test.server {
+			t.Errorf("%s: got %s at %v, %v; want %s at %s", name, o.User, o.Servers, err, test.user, test.server)
+		}
+	}
+}

@@ -10,6 +10,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 
+	"dht/client"
+	"dht/client/internal/transport"
 	"dht/configs"
 	"dht/events"
 )
@@ -31,6 +33,12 @@ func (g *Flags) namedServers() []string {
 
 // UsesURLVariable reports whether NATS_URL chooses the server.
 func (g *Flags) UsesURLVariable() bool { return g.TCP == "" && len(g.servers) == 0 && g.serversGiven() }
+
+// HasURLLogin reports whether the login is in the URL of a server that the user has named.
+func (g *Flags) HasURLLogin() bool {
+	user, _ := transport.URLLogin(g.namedServers())
+	return user != "" && g.TCP == ""
+}
 
 // IgnoreServer makes later connections use the addresses in the cluster file, whichever server the user has named.
 func (g *Flags) IgnoreServer() {
@@ -123,8 +131,9 @@ func (g *Flags) namesListedServer(c *configs.Config) bool {
 		return slices.ContainsFunc(c.Nodes, func(n configs.Node) bool { return n.Reached().TCP == g.TCP })
 	}
 
-	named := strings.Split(strings.Join(g.namedServers(), ","), ",")
-	return !slices.ContainsFunc(named, func(url string) bool { return !slices.Contains(c.Servers(), url) })
+	named := strings.Split(client.Addresses(strings.Join(g.namedServers(), ",")), ",")
+	listed := strings.Split(client.Addresses(strings.Join(c.Servers(), ",")), ",")
+	return !slices.ContainsFunc(named, func(url string) bool { return !slices.Contains(listed, url) })
 }
 
 // isDefaultCluster reports whether the default cluster file has the given name, or is unreadable.

@@ -21,6 +21,9 @@ func AdviseAdmin(a *app.App, err error) error {
 		return err
 	}
 
+	if a.HasURLLogin() {
+		return app.WithAdvice(err, "the login in the server's URL overrides every other: remove it, or use an admin's")
+	}
 	// The environment overrides the login file, which may hold the admin's login.
 	if c, loadErr := a.LoadConfig(); loadErr == nil && os.Getenv("NATS_USER") != "" {
 		if user, _, _ := configs.LoadLogin(c.LoginFile()); user == "admin" {
