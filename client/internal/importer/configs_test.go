@@ -37,7 +37,7 @@ func TestRead_INI(t *testing.T) {
 		"[a]\n\tx = 1\n\ty = http://h?q=1\n":                 "a/x=1 a/y=http://h?q=1",
 		"needs =\n  a>=1\n  b\nn = one\n  two\n":             "needs=a>=1\nb n=one\ntwo",
 		"a\u00a0= 1":                                         "a=1",
-		"[s]\nflag\na=1":                                     "s/a=1 ?skipped line 2, which is not NAME=VALUE",
+		"[s]\nflag\na=1":                                     "!bad request: line 2: this line is not NAME=VALUE",
 
 		"a = 1\n  b = 2\n": "!bad request: line 2: this line may be a setting",
 		"a = 1\na = 2\n":   `!bad request: line 2: "a" appears twice`,
@@ -125,12 +125,11 @@ func TestRead_WithoutHeader(t *testing.T) {
 		"a\t\"\\q\"\n":                         "!bad request: line 1: .* no valid escape",
 	})
 	checkReads(t, client.ReadOptions{}, map[string]string{
-		"a\t\"1\\n2\"\nb\t3\n":    "!bad request: line 1: .* --format escaped",
-		"{u1}/name\tAnn\n":        "!bad request: line 1: .* --format escaped",
-		"q=1\tx\nq=2\ty\n":        "!bad request: line 1: .* --format escaped",
-		"A=1\t# one\n":            "A=1",
-		"sep=|\nkey|value\na|1\n": "a=1",
-		"a\t1\nkey\tvalue\nz\t2\n": "z=2 ?skipped what is above the header in line 2; " +
-			"if the table has no header, pass --columns",
+		"a\t\"1\\n2\"\nb\t3\n":     "!bad request: line 1: .* --format escaped",
+		"{u1}/name\tAnn\n":         "!bad request: line 1: .* --format escaped",
+		"q=1\tx\nq=2\ty\n":         "!bad request: line 1: .* --format escaped",
+		"A=1\t# one\n":             "A=1",
+		"sep=|\nkey|value\na|1\n":  "a=1",
+		"a\t1\nkey\tvalue\nz\t2\n": "!bad request: line 2: a line above this header looks like a row",
 	})
 }

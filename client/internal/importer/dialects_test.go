@@ -53,7 +53,7 @@ func TestRead_ByName(t *testing.T) {
 			"key: a\nval: b":                             `!bad request: line 1: "val" is not a dump field`,
 			"A=1\n":                                      "A=1",
 		},
-		".env.local": {"unset X\nA=1": "A=1 ?skipped line 1, which is not NAME=VALUE", "a: 1": "a=1"},
+		".env.local": {"unset X\nA=1": "!bad request: line 1: this line is not NAME=VALUE", "a: 1": "a=1"},
 		"a.json": {
 			`{"key":"a.key","cert":"a.pem"}`:                 "key=a.key cert=a.pem",
 			`[{"key":"a","n":1},{"key":"b","n":1}]`:          "!bad request: .* --key key ",
@@ -121,25 +121,12 @@ func TestRead_INIDialects(t *testing.T) {
 		`a = echo \"x\"`:           `a=echo \"x\"` + kept,
 		`a = "C:\\tmp"`:            `a=C:\\tmp` + kept,
 		`a = '\n${b}'`:             `a=\n${b}`,
-		"a = ${b}":                 "a=${b} ?did not expand .* keep it",
+		"a = ${b}":                 "!bad request: line 1: this line has a reference",
 
 		"a = 1\n\n\n 2\n; c\n 3\n\nb = 4\n 5\n\n": "a=1\n\n\n2\n3 b=4\n5",
 
 		"a = `x\ny`":    "!bad request: line 1: the backtick",
 		`a = "\"x\"\q"`: "!bad request: line 1: a backslash",
-	})
-}
-
-func TestRead_EnvReferences(t *testing.T) {
-	const warning = " ?did not expand the $ reference in line 1; .* keep it"
-	checkReads(t, client.ReadOptions{}, map[string]string{
-		"A=$B/x\nC=$B":  "A=$B/x C=$B" + warning + " ?did not expand the $ reference in line 2; .* keep it",
-		`A="x ${B:-1}"`: "A=x ${B:-1}" + warning,
-		`A=$(id)`:       "A=$(id)" + warning,
-		`A='$B'`:        "A=$B",
-		`A="\$B"`:       "A=$B",
-		`A=5$`:          "A=5$",
-		`A=1 # or $B`:   "A=1",
 	})
 }
 

@@ -1,6 +1,8 @@
 package importer
 
 import (
+	"errors"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -52,4 +54,30 @@ func (p *itemParser) row(columns []string, fields []field) ([]Item, error) {
 
 	item, err := rowItem(columns, cells)
 	return []Item{item}, err
+}
+
+// checkNotPartialRow refuses a dictionary that is meant as a row or an entry, but lacks a field or has one too many. It
+// would be stored under keys such as name and value.
+func (p *itemParser) checkNotPartialRow(fields []field) error {
+	names := fieldNames(fields)
+	keys, _ := classifyColumns(names)
+	hasValue := len(indexesOf(names, columnValue)) > 0
+	isBareName := p.inList() && len(keys) > 0 && !hasValue
+	expectsRow := p.inList() || p.hasEntries
+
+	switch {
+	case isBareName && p.hasEntries:
+		return errors.New("this object of the list has a name, but no value: add one")
+	case isBareName:
+		p.hasBareName = true
+		return nil
+	case !hasValue || !expectsRow:
+		return nil
+	case len(keys) == 0:
+		return tentativeError{errors.New(`this object has a value, but no field "name" or "key": add one`)}
+	}
+
+	err := fmt.Errorf("this object is not a name with one string or number as its value: %s stores each whole object",
+		keyFlag(names[keys[0]]))
+	return tentativeError{explainUnknownColumns(err, "field", names)}
 }

@@ -55,7 +55,7 @@ func TestRead_PreparesNothingForEachLine(t *testing.T) {
 		}
 
 		allocations := testing.AllocsPerRun(1, func() {
-			for _, err := range client.Read(strings.NewReader(text), client.ReadOptions{}) {
+			for _, err := range client.Read(strings.NewReader(text), client.ReadOptions{AllowIncomplete: true}) {
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -86,7 +86,7 @@ func TestRead_Env(t *testing.T) {
 		"# port=old\nexport APP_NAME=\"Living room\"\nAPP_PORT=8080 # web\n": "APP_NAME=Living room APP_PORT=8080",
 		strings.Repeat("# comment\n", 50) + "A=1":                            "A=1",
 		"COLUMNS=id,key,value\nauth = x\n":                                   "COLUMNS=id,key,value auth=x",
-		"A=1\nstray\n":                                                       "A=1 ?skipped line 2, which is not NAME=VALUE",
+		"A=1\nstray\n":                                                       "!bad request: line 2: this line is not NAME=VALUE",
 		"A='x\nkey,value\nb,c'\n":                                            "A=x\nkey,value\nb,c",
 		"set -a\nA=1\n":                                                      "A=1 ?skipped line 1, which is not NAME=VALUE",
 		"# nothing\n":                                                        "",

@@ -24,14 +24,18 @@ type rowReader struct {
 	escapeInQuotedCell              bool // backslash escapes, which were kept
 	escapeInPlainCell               bool // likewise, in a cell of TSV without quotes
 	hasQuotedCell, quoteInPlainCell bool
-	lines                           int // read so far
-	size                            int // of the current row
+	isMarked                        bool // the last row began with a byte order mark, and so begins a joined file
+	lines                           int  // read so far
+	size                            int  // of the current row
 }
 
 // read returns the next row, or io.EOF.
 func (r *rowReader) read() (cells []string, err error) {
 	r.size = 0
-	text, err := r.readLine()
+	line, err := r.readLine()
+	text := strings.TrimLeft(line, byteOrderMark)
+	r.isMarked = text != line
+
 	for more := true; more && err == nil; {
 		var cell string
 		cell, text, err = r.cell(text)

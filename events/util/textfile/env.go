@@ -20,11 +20,20 @@ var ErrOpenQuote = errors.New("the quote is not closed")
 var ErrBackslash = errors.New("a backslash outside quotes may be an escape or part of the value: " +
 	"write the literal value in single quotes")
 
+// ErrMarkInLine reports a byte order mark within a line. It may begin a second file, whose first line would be lost.
+var ErrMarkInLine = errors.New("the line has a byte order mark (U+FEFF), as where two files were joined: " +
+	"put a line break before it, or remove it")
+
+const byteOrderMark = "\ufeff"
+
 // EnvLine is a line of a .env file that is neither blank nor a comment.
 type EnvLine struct {
-	Number       int
-	Name, Value  string // Name is empty for a line that sets nothing; Value is then its text
-	HasReference bool   // Value has $NAME, ${NAME} or $(COMMAND) where a shell would expand it
+	Number      int
+	Name, Value string // Name is empty for a line that sets nothing; Value is then its text
+
+	// References has the start and end in Value of each $NAME and ${…} that a shell would expand. Of $(COMMAND),
+	// and of braces that are nested or not closed, only the first two bytes are included.
+	References [][]int
 }
 
 // ParseEnv parses a .env file: lines NAME=VALUE, optionally after "export" or "declare -x" and before a "# comment".
@@ -37,7 +46,7 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 	rest := strings.ReplaceAll(text, "\r\n", "\n")
 
 	for number := 1; rest != ""; number++ {
-		rest = strings.TrimLeft(rest, " \t\ufeff")
+		rest = strings.TrimLeft(rest, " \t"+byteOrderMark)
 		line, next, _ := strings.Cut(rest, "\n")
 		l := EnvLine{Number: number, Value: strings.TrimSpace(line)}
 		var parts []string
@@ -46,6 +55,8 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 		}
 
 		switch {
+		case parts == nil && strings.Contains(line, byteOrderMark):
+			err = ErrMarkInLine
 		case l.Value == "", l.Value[0] == '#':
 			rest = next
 			continue
@@ -53,9 +64,10 @@ func ParseEnv(text string) (lines []EnvLine, err error) {
 			l.Name = parts[2]
 			// parts[1] is a keyword such as export, which shows that the line is meant for a shell. The parser then
 			// also rejects values that a shell would read differently, such as a"b"c.
-			l.Value, next, err = parseValue(rest[len(parts[0]):], parts[1] != "")
-			// The value as it was written lies between the name and the next line. A quoted one may span several lines.
-			l.HasReference = err == nil && hasReference(rest[len(parts[0]):len(rest)-len(next)], l.Value)
+			var value envValue
+			value, next, err = parseValue(rest[len(parts[0]):], parts[1] != "")
+			l.Value, l.References = value.text, value.references
+			// A quoted value may span several lines.
 			number += strings.Count(strings.TrimSuffix(rest[:len(rest)-len(next)], "\n"), "\n")
 		case malformed.MatchString(l.Value):
 			err = errors.New("the line is not NAME=VALUE")

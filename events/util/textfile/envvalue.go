@@ -9,7 +9,10 @@ import (
 	"unicode/utf8"
 )
 
-var errTwoAssignments = errors.New("the line sets several variables: write one per line, or quote the whole value")
+var (
+	errTwoAssignments = errors.New("the line sets several variables: write one per line, or quote the whole value")
+	errBackticks      = errors.New("backticks may be quotes or a command: put the value in single or double quotes")
+)
 
 var (
 	pythonEscapes      = strings.NewReplacer(`\'`, "'", `\\`, `\`)
@@ -44,39 +47,49 @@ var (
 	// A value in single quotes with one apostrophe between two letters: 'it's'.
 	apostrophes = regexp.MustCompile(`^'[^']*\pL'\pL[^']*'$`)
 
-	// $NAME, ${ or $( whose $ is not escaped, because an even number of backslashes precedes it.
-	reference = regexp.MustCompile(`(^|[^\\])(\\\\)*\$[{(A-Za-z_]`)
+	// One of [EnvLine.References]. It includes a doubled $, which is an escape only in some dialects.
+	reference = regexp.MustCompile(`\$?\$\{[^{}$\\]*\}|\$[{(]|\$[A-Za-z_]\w*`)
+
+	// Within double quotes, an escape is matched too, so that \$ begins no reference.
+	escapeOrReference = regexp.MustCompile(`(?s)\\.|` + reference.String())
 )
 
-// hasReference reports whether a shell would expand a part of value, which was parsed from text.
-func hasReference(text, value string) bool {
-	isLiteral := strings.HasPrefix(strings.TrimLeft(text, " \t$"), "'")
-	return !isLiteral && strings.Contains(value, "$") && reference.MatchString(text)
+// envValue has the Value and References of an [EnvLine].
+type envValue struct {
+	text       string
+	references [][]int
+}
+
+// withReferences returns the value of a text that has no escapes, and is not in single quotes.
+func withReferences(text string) envValue {
+	return envValue{text, reference.FindAllStringIndex(text, -1)}
 }
 
 // parseValue parses the text after "NAME=". It returns the value and the lines that follow it. shell is true after a
 // keyword such as export.
-func parseValue(text string, shell bool) (value, rest string, err error) {
+func parseValue(text string, shell bool) (_ envValue, rest string, err error) {
 	trimmed := strings.TrimLeft(text, " \t")
 	switch first, _ := utf8.DecodeRuneInString(trimmed); {
 	case first == '"', first == '\'', strings.HasPrefix(trimmed, "$'"):
 		return parseQuoted(trimmed)
 	case first == '`':
-		return "", "", errors.New("backticks may be quotes or a command: put the value in single or double quotes")
+		return envValue{}, "", errBackticks
 	case Meant(first) != "":
 		// The value begins with a look-alike of an ASCII character, such as a curly quote. Meant returns the message.
-		return "", "", errors.New(Meant(first))
+		return envValue{}, "", errors.New(Meant(first))
 	}
 
 	// The value is not quoted. A # after white space begins a comment.
 	line, rest, _ := strings.Cut(text, "\n")
-	value = line
+	value := line
 	if at := strings.Index(strings.ReplaceAll(line, "\t", " "), " #"); at >= 0 {
 		value = line[:at]
 	}
 	value = strings.TrimSpace(value)
 
 	switch {
+	case strings.Contains(line, byteOrderMark):
+		err = ErrMarkInLine
 	case hashInValue.MatchString(line):
 		err = errors.New("# may begin a comment or be part of the value: quote the value, or put a space after #")
 	case json.Valid([]byte(value)):
@@ -88,7 +101,7 @@ func parseValue(text string, shell bool) (value, rest string, err error) {
 	case shell && (strings.Count(value, `"`) > 1 || strings.Count(value, "'") > 1):
 		err = errors.New("only part of the value is in quotes: quote all of it")
 	}
-	return value, rest, err
+	return withReferences(value), rest, err
 }
 
 // parseQuoted is parseValue for a text that begins with a quote. It tries three readings, and takes the first after
@@ -97,7 +110,7 @@ func parseValue(text string, shell bool) (value, rest string, err error) {
 //   - the quoting of a shell; see [shellWord];
 //   - that of python-dotenv, as in 'it\'s';
 //   - the whole line without its outer quotes, for two common mistakes.
-func parseQuoted(text string) (value, rest string, err error) {
+func parseQuoted(text string) (_ envValue, rest string, err error) {
 	value, afterWord, shellErr := shellWord(text)
 	if rest, ok := endOfLine(afterWord); shellErr == nil && ok {
 		return value, rest, nil
@@ -105,7 +118,7 @@ func parseQuoted(text string) (value, rest string, err error) {
 
 	body, afterBody, closed := cutQuoted(text, true /* escapes */)
 	if rest, ok := endOfLine(afterBody); text[0] == '\'' && closed && ok { // as python-dotenv writes it
-		return pythonEscapes.Replace(body), rest, nil
+		return envValue{text: pythonEscapes.Replace(body)}, rest, nil
 	}
 
 	// No rule for quoting applies. Two common mistakes are still unambiguous: "{"a":1}" and 'it's'.
@@ -114,13 +127,17 @@ func parseQuoted(text string) (value, rest string, err error) {
 	afterQuote, _, _ := strings.Cut(afterWord, "\n")
 	switch {
 	case shellErr != nil:
-		return "", "", shellErr
+		return envValue{}, "", shellErr
+	case isQuotedJSON(line) && line[0] == '"':
+		return withReferences(line[1 : len(line)-1]), rest, nil
 	case isQuotedJSON(line), apostrophes.MatchString(line):
-		return line[1 : len(line)-1], rest, nil
+		return envValue{text: line[1 : len(line)-1]}, rest, nil
+	case strings.Contains(afterQuote, byteOrderMark):
+		return envValue{}, "", ErrMarkInLine
 	case nextAssignment.MatchString(afterQuote): // as in A="1" B="2"
-		return "", "", errTwoAssignments
+		return envValue{}, "", errTwoAssignments
 	}
-	return "", "", errors.New("the quote is not closed, or text follows it")
+	return envValue{}, "", errors.New("the quote is not closed, or text follows it")
 }
 
 // isQuotedJSON reports whether line, which begins with a quote, has a JSON object or array up to the same quote at its
@@ -134,7 +151,8 @@ func isQuotedJSON(line string) bool {
 func endOfLine(text string) (rest string, ok bool) {
 	line, rest, _ := strings.Cut(text, "\n")
 	line = strings.TrimSpace(line)
-	return rest, line == "" || line[0] == '#'
+	isComment := strings.HasPrefix(line, "#") && !strings.Contains(line, byteOrderMark)
+	return rest, line == "" || isComment
 }
 
 // shellWord joins the adjacent quoted parts at the start of text, as a shell does. It stops between two parts with the
@@ -142,8 +160,9 @@ func endOfLine(text string) (rest string, ok bool) {
 //
 //	'it'\''s'   three parts, which are joined to it's
 //	'it''s'     the value ends after the first part
-func shellWord(text string) (value, after string, err error) {
+func shellWord(text string) (_ envValue, after string, err error) {
 	var word strings.Builder
+	var references [][]int
 	// last is the first byte of the previous part.
 	for last := byte(0); text != "" && err == nil; {
 		first := text[0]
@@ -160,18 +179,32 @@ func shellWord(text string) (value, after string, err error) {
 			part, text, closed = cutQuoted(text, false)
 		case first == '"' && last != first:
 			part, text, closed = cutQuoted(text, true)
+			references = append(references, quotedReferences(part, word.Len())...)
 			part = doubleQuoteEscapes.Replace(part)
 		default:
-			return word.String(), text, nil
+			return envValue{word.String(), references}, text, nil
 		}
 
 		if !closed {
-			return "", "", ErrOpenQuote
+			return envValue{}, "", ErrOpenQuote
 		}
 		word.WriteString(part)
 		last = first
 	}
-	return word.String(), text, err
+	return envValue{word.String(), references}, text, err
+}
+
+// quotedReferences finds the references in the body of double quotes. It returns their positions in a value that has
+// the body at offset, with its escapes decoded.
+func quotedReferences(body string, offset int) (references [][]int) {
+	for _, at := range escapeOrReference.FindAllStringIndex(body, -1) {
+		if found := body[at[0]:at[1]]; found[0] == '$' {
+			references = append(references, []int{offset + at[0], offset + at[1]})
+		} else {
+			offset -= len(found) - len(doubleQuoteEscapes.Replace(found))
+		}
+	}
+	return references
 }
 
 // cutQuoted splits text at the quote that closes its first byte. With escapes, it skips the byte after a backslash.

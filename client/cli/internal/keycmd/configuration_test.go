@@ -14,7 +14,7 @@ import (
 var awkwardValues = []string{"", " a ", "'", "''", `'\''`, `"`, `\`, `a\nb`, "$(echo no) `echo no` $HOME !!", "a #b",
 	"a\r\nb\r", "\n\nB=c\n", "'\r\n'", "\x1b[1m\t\ufeff“é”", `{"a":"it's"}`,
 	"a,key,value,b", "x\nkey,value\na,b\n", ";", "it's!", "it's\nB=c", `it's \n "\`, "it's\\\n", "it's `echo no`",
-	"it's $HOME", "it's\nkey,value\na,b\n"}
+	"it's $HOME", "it's\nkey,value\na,b\n", "${A} $A ${Z:-x}", "it's ${A}\r\n$Z", "a\n\ufeffb"}
 
 func configurationOf(t *testing.T, pairs ...string) *configuration {
 	t.Helper()
