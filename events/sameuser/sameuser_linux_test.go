@@ -1,0 +1,161 @@
+package sameuser
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"dht/nodes/nodetest/needs"
+)
+
+// testedMethods limits the search of processes to the test's own. As root, it would copy the sockets of all programs.
+func testedMethods() []method {
+	list := methods()
+	if mayCopyDescriptors() {
+		list[len(list)-1] = searchOwnProcesses
+	}
+	return list
+}
+
+func searchOwnProcesses(server, client netip.AddrPort) error {
+	err := searchProcess(strconv.Itoa(os.Getpid()), server, client)
+	if pid := clientPID.Load(); pid != 0 && errors.Is(err, errNoSocket) {
+		return searchProcess(fmt.Sprint(pid), server, client)
+	}
+	return err
+}
+
+// The other tests skip a method that fails its self-test. On an ordinary Linux, none may.
+func TestMethods_WorkOnLinux(t *testing.T) {
+	for i, m := range testedMethods() {
+		if err := selfTest(m); err != nil {
+			needs.Missing(t, "method ", i, " does not work: ", err)
+		}
+	}
+	if _, err := os.ReadFile("/proc/net/tcp"); err == nil && os.Geteuid() == 0 && len(methods()) < 2 {
+		t.Error("the methods that read the socket's owner are not offered")
+	}
+}
+
+func TestMethods_OtherUser(t *testing.T) {
+	other := needs.OtherUser(t)
+	eachMethod(t, func(t *testing.T, g *Guard) {
+		for _, addr := range []string{"127.0.0.1:0", "[::1]:0"} {
+			server := listen(t, addr)
+			dial(t, server) // must not be mistaken for the other user's
+			conn, err := other.Dial("tcp", server.String())
+			if err != nil {
+				t.Fatal(err)
+			}
+
+			if err := g.Check(server, conn.LocalAddr()); !errors.Is(err, errOtherUser) {
+				t.Errorf("%s: got %v, want %v", server, err, errOtherUser)
+			}
+			conn.Close()
+			if err := g.Check(server, conn.LocalAddr()); err == nil {
+				t.Errorf("%s: admitted after it has closed its socket", server)
+			}
+		}
+	})
+}
+
+// The kernel reports a closed socket as root's, and in place of one that is gone, a listener on its port.
+func TestMethods_ClosedSocket(t *testing.T) {
+	eachMethod(t, func(t *testing.T, g *Guard) {
+		server := listen(t, "127.0.0.1:0")
+		conn := dial(t, server)
+		_ = conn.CloseWrite()
+		if err := g.Check(server, conn.LocalAddr()); err != nil {
+			t.Errorf("a client that still waits for its reply: %v", err)
+		}
+
+		conn.Close()
+		// A process that is being started holds a copy of the socket for a moment.
+		needs.Until(t, "a closed socket is admitted", func() bool { return g.Check(server, conn.LocalAddr()) != nil })
+		if err := g.Check(server, listen(t, "127.0.0.1:0")); !errors.Is(err, errNoSocket) {
+			t.Errorf("a listener: got %v, want %v", err, errNoSocket)
+		}
+	})
+}
+
+// A UDP socket can have the same addresses as another user's TCP connection.
+func TestMethods_IgnoreUDP(t *testing.T) {
+	eachMethod(t, func(t *testing.T, g *Guard) {
+		server := listen(t, "127.0.0.1:0")
+		conn, err := net.Dial("udp", server.String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+
+		client := net.TCPAddrFromAddrPort(conn.LocalAddr().(*net.UDPAddr).AddrPort())
+		if err := g.Check(server, client); !errors.Is(err, errNoSocket) {
+			t.Errorf("got %v, want %v", err, errNoSocket)
+		}
+	})
+}
+
+// Java connects to an IPv4 address with an IPv6 socket.
+func TestMethods_DualStackClient(t *testing.T) {
+	eachMethod(t, func(t *testing.T, g *Guard) {
+		server := listen(t, "127.0.0.1:0")
+		fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+		if err != nil {
+			t.Skip(err)
+		}
+		defer unix.Close(fd)
+		mapped := netip.MustParseAddr("::ffff:127.0.0.1").As16()
+		if err := unix.Connect(fd, &unix.SockaddrInet6{Addr: mapped, Port: server.(*net.TCPAddr).Port}); err != nil {
+			t.Skip(err)
+		}
+
+		local, _ := unix.Getsockname(fd)
+		if err := g.Check(server, net.TCPAddrFromAddrPort(fromSockaddr(local))); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// In a user namespace, all users without a mapping have the ID 65534. A process with that ID cannot go by IDs.
+func TestMethods_UnmappedUsers(t *testing.T) {
+	if want := os.Getenv("SAMEUSER_AMBIGUOUS"); want != "" {
+		if got := len(methods()) < 2; got != (want == "yes") {
+			t.Fatalf("user %d has %d methods", os.Geteuid(), len(methods()))
+		}
+		return
+	}
+
+	for uid, want := range map[int]string{65534: "yes", 1000: "no"} {
+		cmd := exec.Command("/proc/self/exe", "-test.run", "^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), "SAMEUSER_AMBIGUOUS="+want)
+		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER,
+			UidMappings: []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Geteuid(), Size: 1}}}
+		out, err := cmd.CombinedOutput()
+		if err != nil && !strings.Contains(string(out), "FAIL") {
+			t.Skip("cannot create a user namespace: ", err)
+		} else if err != nil {
+			t.Errorf("%s", out)
+		}
+	}
+}
+
+func BenchmarkMethods(b *testing.B) {
+	for name, m := range map[string]method{"diag": querySocket, "tables": searchTables, "own": searchOwnProcesses} {
+		b.Run(name, func(b *testing.B) {
+			for b.Loop() {
+				if err := selfTest(m); err != nil {
+					b.Skip(err)
+				}
+			}
+		})
+	}
+}

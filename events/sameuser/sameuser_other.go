@@ -1,0 +1,5 @@
+//go:build !linux && !darwin && !windows
+
+package sameuser
+
+func methods() []method { return nil }
