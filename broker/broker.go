@@ -62,10 +62,17 @@ func Open(ctx context.Context, o Options) (*Broker, error) {
 		}
 	}
 
+	gate := &gate{guard: o.Guard, hub: o.Hub}
+	if o.Guard != nil && auth == nil {
+		opts.CustomClientAuthentication = gate
+		opts.CustomRouterAuthentication = gate
+	}
+
 	s, err := server.NewServer(opts)
 	if err != nil {
 		return nil, fmt.Errorf("configure nats server %s: %w", o.Name, err)
 	}
+	gate.server = s
 	if auth != nil {
 		auth.server = s
 	}

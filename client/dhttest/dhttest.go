@@ -165,7 +165,8 @@ func (n *Node) start() (err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	n.running, err = embedded.Start(ctx, embedded.Options{Config: n.cluster.config, Node: n.Name,
-		Logger: n.cluster.log.With("self", n.Name)})
+		Insecure: true, // the cluster holds nobody's data, and a test may run its clients as any user
+		Logger:   n.cluster.log.With("self", n.Name)})
 	return err
 }
 

@@ -33,9 +33,12 @@ type Options struct {
 	Config *configs.Config
 	Node   string // name of the node to run; may be empty if the cluster has only one
 
-	Insecure bool          // allow addresses that other machines can reach without TLS or users
-	NATS     []nats.Option // credentials for external NATS servers
-	Logger   *slog.Logger  // nil discards the log
+	// Insecure allows addresses that other machines can reach without TLS or users. It also lets a node without users
+	// serve the other users of this machine.
+	Insecure bool
+
+	NATS   []nats.Option // credentials for external NATS servers
+	Logger *slog.Logger  // nil discards the log
 }
 
 // Node is a running node. It is safe for concurrent use.

@@ -124,6 +124,7 @@ func (n *Node) redisOptions() redis.Options {
 		Logger:     n.log,
 		OwnView:    n.config.RedisView == configs.NodeView,
 		Users:      n.users,
+		Guard:      n.guard,
 		Join:       n.openRelay(),
 		Local:      n.localRedis,
 		Refusals:   n.refusals,

@@ -35,6 +35,9 @@ type connection struct {
 	holdsMemory bool      // memory is held while the server waits for the client
 
 	responding *atomic.Bool // see [wireConn]
+
+	local, remote net.Addr
+	admitted      atomic.Bool // see [Server.checkOwner]
 }
 
 const (
@@ -70,7 +73,8 @@ func (c *connections) register(ctx context.Context, conn net.Conn) context.Conte
 		abort(conn)
 	}
 
-	known := &connection{all: c, since: time.Now(), responding: new(atomic.Bool)}
+	known := &connection{all: c, since: time.Now(), responding: new(atomic.Bool),
+		local: conn.LocalAddr(), remote: conn.RemoteAddr()}
 	if wire, ok := conn.(wireConn); ok {
 		known.responding = wire.responding
 	}

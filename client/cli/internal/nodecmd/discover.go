@@ -166,7 +166,9 @@ func (j *joiner) queryCluster(ctx context.Context, conn *nats.Conn, prefix strin
 	// If no node has a NATS server of its own, the cluster uses the external one that --join names.
 	if len(r.file.Servers()) == 0 {
 		r.file.NATS = []string{j.server}
-	} else if conn.TLSRequired() || conn.AuthRequired() { // without its own files this node would be unprotected
+	} else if conn.TLSRequired() {
+		// Without its own files this node would be unprotected. A cluster with users always has TLS. AuthRequired shows
+		// nothing, because a server that checks the owners of connections sets it too.
 		return r, credentialsRequiredError(j.server)
 	}
 	return r, nil
