@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -206,17 +207,19 @@ func fromSockaddr(addr unix.Sockaddr) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// mayCopyDescriptors reports whether pidfd_getfd is safe to call, and reaches all processes of this user. Before
-// version 12, Android kills a process for that call; a phone with Linux 5.10 has at least that version. Yama limits the
-// call to descendants, which the self-test would not notice.
+// mayCopyDescriptors reports whether pidfd_getfd is safe to call, and reaches all processes of this user.
 func mayCopyDescriptors() bool {
 	var system unix.Utsname
 	_ = unix.Uname(&system) // cannot fail
-	var major, minor int
-	_, _ = fmt.Sscanf(unix.ByteSliceToString(system.Release[:]), "%d.%d", &major, &minor)
-	isRecent := major > 5 || major == 5 && minor >= 10
-
 	scope, _ := os.ReadFile("/proc/sys/kernel/yama/ptrace_scope")
-	hasYama := len(scope) > 0 && scope[0] != '0'
-	return isRecent && !hasYama
+	return allowsCopying(unix.ByteSliceToString(system.Release[:]), string(scope))
+}
+
+// allowsCopying judges a kernel. Before version 12, Android kills a process for calling pidfd_getfd; a phone with Linux
+// 5.10 has at least that version. Yama limits the call to descendants, which the self-test would not notice.
+func allowsCopying(release, yamaScope string) bool {
+	var major, minor int
+	_, _ = fmt.Sscanf(release, "%d.%d", &major, &minor)
+	isRecent := slices.Compare([]int{major, minor}, []int{5, 10}) >= 0
+	return isRecent && (yamaScope == "" || yamaScope == "0\n")
 }

@@ -126,24 +126,54 @@ func TestMethods_DualStackClient(t *testing.T) {
 }
 
 // In a user namespace, all users without a mapping have the ID 65534. A process with that ID cannot go by IDs.
-func TestMethods_UnmappedUsers(t *testing.T) {
+func TestMethods_OrdinaryUsers(t *testing.T) {
 	if want := os.Getenv("SAMEUSER_AMBIGUOUS"); want != "" {
 		if got := len(methods()) < 2; got != (want == "yes") {
-			t.Fatalf("user %d has %d methods", os.Geteuid(), len(methods()))
+			t.Errorf("user %d has %d methods", os.Geteuid(), len(methods()))
+		}
+		for uid, want := range map[int]error{os.Geteuid(): nil, 0: nil, 7: errOtherUser} {
+			if got := checkOwner(uint32(uid), 1); got != want {
+				t.Errorf("a socket of user %d: got %v, want %v", uid, got, want)
+			}
 		}
 		return
 	}
 
-	for uid, want := range map[int]string{65534: "yes", 1000: "no"} {
-		cmd := exec.Command("/proc/self/exe", "-test.run", "^"+t.Name()+"$")
-		cmd.Env = append(os.Environ(), "SAMEUSER_AMBIGUOUS="+want)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER,
+	inNamespace := func(uid int) *syscall.SysProcAttr {
+		return &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER,
 			UidMappings: []syscall.SysProcIDMap{{ContainerID: uid, HostID: os.Geteuid(), Size: 1}}}
+	}
+	run := func(ambiguous string, as *syscall.SysProcAttr) {
+		cmd := exec.Command("/proc/self/exe", "-test.run", "^"+t.Name()+"$")
+		cmd.Env = append(os.Environ(), "SAMEUSER_AMBIGUOUS="+ambiguous)
+		cmd.SysProcAttr = as
 		out, err := cmd.CombinedOutput()
-		if err != nil && !strings.Contains(string(out), "FAIL") {
-			t.Skip("cannot create a user namespace: ", err)
-		} else if err != nil {
+		if strings.Contains(string(out), "FAIL") {
 			t.Errorf("%s", out)
+		} else if err != nil {
+			t.Skip("cannot change the user: ", err)
+		}
+	}
+	run("yes", inNamespace(65534))
+	run("no", inNamespace(1000))
+	if ranges, _ := os.ReadFile("/proc/self/uid_map"); strings.Contains(string(ranges), "4294967295") {
+		run("no", &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 65534}})
+	}
+}
+
+func TestAllowsCopying(t *testing.T) {
+	for _, test := range []struct {
+		release, yamaScope string
+		want               bool
+	}{
+		{"4.19.157-perf", "", false},
+		{"5.4.0", "", false},
+		{"5.10.43-android12", "", true},
+		{"6.1.0", "0\n", true},
+		{"6.1.0", "1\n", false},
+	} {
+		if got := allowsCopying(test.release, test.yamaScope); got != test.want {
+			t.Errorf("%+v: got %t", test, got)
 		}
 	}
 }

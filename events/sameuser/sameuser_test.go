@@ -134,6 +134,9 @@ func TestNewGuard_UsesTheFirstMethodThatWorks(t *testing.T) {
 		t.Errorf("got %v after %d calls, want the method that has passed the self-test", err, calls)
 	}
 
+	if err := (*Guard)(nil).Check(addr, addr); err != nil {
+		t.Errorf("without a guard: %v", err)
+	}
 	g.lookUp = broken
 	if err := g.Check(addr, addr); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("after a failed look-up: got %v, want a refusal", err)
