@@ -68,20 +68,22 @@ func dial(t *testing.T, server net.Addr) *net.TCPConn {
 	return conn
 }
 
-func TestMethods_OwnClient(t *testing.T) {
+func TestMethods_OwnClient(t *testing.T)     { testOwnClient(t, "127.0.0.1:0") }
+func TestMethods_OwnClientIPv6(t *testing.T) { testOwnClient(t, "[::1]:0") }
+
+func testOwnClient(t *testing.T, addr string) {
 	eachMethod(t, func(t *testing.T, g *Guard) {
-		for _, addr := range []string{"127.0.0.1:0", "[::1]:0"} {
-			server, other := listen(t, addr), listen(t, addr)
-			conn := dial(t, server)
-			if err := g.Check(server, conn.LocalAddr()); err != nil {
-				t.Errorf("%s: %v", server, err)
-			}
-			if g.Check(other, conn.LocalAddr()) == nil || g.Check(server, other) == nil {
-				t.Errorf("%s: admitted a connection of which only one end matches", server)
-			}
-			if g.Check((*net.TCPAddr)(nil), server) == nil {
-				t.Errorf("%s: took a listener for the client of an unknown address", server)
-			}
+		server, other := listen(t, addr), listen(t, addr)
+		conn := dial(t, server)
+		if err := g.Check(server, conn.LocalAddr()); err != nil {
+			t.Error(err)
+		}
+
+		if g.Check(other, conn.LocalAddr()) == nil || g.Check(server, other) == nil {
+			t.Error("admitted a connection of which only one end matches")
+		}
+		if g.Check((*net.TCPAddr)(nil), server) == nil {
+			t.Error("took a listener for the client of an unknown address")
 		}
 	})
 }
