@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"runtime"
@@ -36,7 +37,9 @@ func (g *gate) Check(c server.ClientAuthentication) bool {
 	}
 	listener := g.listenerOf(c)
 	if err := g.guard.Check(listener, client); err != nil {
-		g.guard.Report(listener, client, err)
+		if isWorthReporting(c, err) {
+			g.guard.Report(listener, client, err)
+		}
 		return false
 	}
 
@@ -45,6 +48,15 @@ func (g *gate) Check(c server.ClientAuthentication) bool {
 	admitted := &g.admitted
 	runtime.AddCleanup(c.GetOpts(), func(id uint64) { admitted.Delete(id) }, id)
 	return true
+}
+
+// isWorthReporting reports whether a refusal may have cost c something. Servers close duplicate routes at every start,
+// and a client library, which names its language, publishes nothing before the server has answered it.
+func isWorthReporting(c server.ClientAuthentication, err error) bool {
+	if c.Kind() != server.CLIENT {
+		return errors.Is(err, sameuser.ErrOtherUser)
+	}
+	return c.GetOpts().Lang == "" || !errors.Is(err, sameuser.ErrClosed)
 }
 
 // listenerOf returns the address that c has connected to, or one that no client has. It must be exact, because two

@@ -63,7 +63,7 @@ func TestUp_KeepsOtherUsersOut(t *testing.T) {
 	rest := string(out)
 	for _, want := range []string{
 		"65532: 0 stored", "0: 0 hello\n", "65533: 4 ", "belongs to another user of this machine", "--insecure",
-		"65533: ", "the client belongs to another user", "65532: 0 hello\n",
+		"65533: 4 dht: refused: ", "the client belongs to another user", "65532: 0 hello\n",
 		"65533: 0 hello\n", "warnings: 0\n",
 		"65533: 4 ", "warnings: 1\n", "65533: 5 ", "warnings: 0\n",
 	} {

@@ -18,7 +18,11 @@ const rule = "without logins, a node serves only the user who started it: " +
 	"connect as that user, set up logins with dht init, or start the node with --insecure"
 
 var (
-	errOtherUser = errors.New("the client belongs to another user; " + rule)
+	// ErrOtherUser reports a client of another user.
+	ErrOtherUser = errors.New("the client belongs to another user; " + rule)
+	// ErrClosed reports a client whose socket is gone.
+	ErrClosed = errors.New("the client has closed its connection before its user was known, " +
+		"so let it wait for a reply; " + rule)
 	// A system that shows only this user's sockets cannot tell the two causes apart.
 	errNoSocket = errors.New("the client has closed its connection without waiting for a reply, " +
 		"or belongs to another user; " + rule)
@@ -100,7 +104,8 @@ func (g *Guard) Check(server, client net.Addr) error {
 	g.lookups <- struct{}{}
 	defer func() { <-g.lookups }()
 	err := g.lookUp(addrPort(server), addrPort(client))
-	if err == nil || errors.Is(err, errOtherUser) || errors.Is(err, errNoSocket) {
+	switch err {
+	case nil, ErrOtherUser, ErrClosed, errNoSocket:
 		return err
 	}
 	return fmt.Errorf("cannot find out which user the client belongs to: %w; connect again", err)
@@ -109,7 +114,7 @@ func (g *Guard) Check(server, client net.Addr) error {
 // Report logs that a request was dropped because of err, a result of Check. It logs each cause at most once a minute.
 func (g *Guard) Report(server, client net.Addr, err error) {
 	limit := &g.unknownUsers
-	if errors.Is(err, errOtherUser) {
+	if errors.Is(err, ErrOtherUser) {
 		limit = &g.otherUsers
 	}
 	limit.Do(func() {

@@ -39,9 +39,9 @@ func looksLikeOtherUsers() bool {
 func checkOwner(uid uint32, inode uint64) error {
 	switch {
 	case inode == 0:
-		return errNoSocket
+		return ErrClosed
 	case uid != 0 && uid != uint32(os.Geteuid()):
-		return errOtherUser
+		return ErrOtherUser
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func querySocket(server, client netip.AddrPort) error {
 
 	// If the connection is gone, the kernel reports a listener on the client's port, which may be anybody's.
 	if reply.Header.Type != unix.SOCK_DIAG_BY_FAMILY || reply.State == unix.BPF_TCP_LISTEN {
-		return errNoSocket
+		return ErrClosed
 	}
 	return checkOwner(reply.UID, uint64(reply.Inode))
 }
@@ -135,7 +135,7 @@ func searchTables(server, client netip.AddrPort) error {
 			}
 		}
 	}
-	return errNoSocket
+	return ErrClosed
 }
 
 // parseEndpoint parses an address such as 0100007F:1CE9, whose IP consists of 32-bit words in the machine's byte order.

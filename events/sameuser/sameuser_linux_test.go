@@ -34,6 +34,8 @@ func searchOwnProcesses(server, client netip.AddrPort) error {
 	return err
 }
 
+func isNotFound(err error) bool { return errors.Is(err, ErrClosed) || errors.Is(err, errNoSocket) }
+
 // The other tests skip a method that fails its self-test. On an ordinary Linux, none may.
 func TestMethods_WorkOnLinux(t *testing.T) {
 	for i, m := range testedMethods() {
@@ -57,8 +59,8 @@ func TestMethods_OtherUser(t *testing.T) {
 				t.Fatal(err)
 			}
 
-			if err := g.Check(server, conn.LocalAddr()); !errors.Is(err, errOtherUser) {
-				t.Errorf("%s: got %v, want %v", server, err, errOtherUser)
+			if err := g.Check(server, conn.LocalAddr()); !errors.Is(err, ErrOtherUser) {
+				t.Errorf("%s: got %v, want %v", server, err, ErrOtherUser)
 			}
 			conn.Close()
 			if err := g.Check(server, conn.LocalAddr()); err == nil {
@@ -81,8 +83,8 @@ func TestMethods_ClosedSocket(t *testing.T) {
 		conn.Close()
 		// A process that is being started holds a copy of the socket for a moment.
 		needs.Until(t, "a closed socket is admitted", func() bool { return g.Check(server, conn.LocalAddr()) != nil })
-		if err := g.Check(server, listen(t, "127.0.0.1:0")); !errors.Is(err, errNoSocket) {
-			t.Errorf("a listener: got %v, want %v", err, errNoSocket)
+		if err := g.Check(server, listen(t, "127.0.0.1:0")); !isNotFound(err) {
+			t.Errorf("a listener: got %v, want no socket", err)
 		}
 	})
 }
@@ -98,8 +100,8 @@ func TestMethods_IgnoreUDP(t *testing.T) {
 		defer conn.Close()
 
 		client := net.TCPAddrFromAddrPort(conn.LocalAddr().(*net.UDPAddr).AddrPort())
-		if err := g.Check(server, client); !errors.Is(err, errNoSocket) {
-			t.Errorf("got %v, want %v", err, errNoSocket)
+		if err := g.Check(server, client); !isNotFound(err) {
+			t.Errorf("got %v, want no socket", err)
 		}
 	})
 }
@@ -131,7 +133,7 @@ func TestMethods_OrdinaryUsers(t *testing.T) {
 		if got := len(methods()) < 2; got != (want == "yes") {
 			t.Errorf("user %d has %d methods", os.Geteuid(), len(methods()))
 		}
-		for uid, want := range map[int]error{os.Geteuid(): nil, 0: nil, 7: errOtherUser} {
+		for uid, want := range map[int]error{os.Geteuid(): nil, 0: nil, 7: ErrOtherUser} {
 			if got := checkOwner(uint32(uid), 1); got != want {
 				t.Errorf("a socket of user %d: got %v, want %v", uid, got, want)
 			}

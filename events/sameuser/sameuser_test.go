@@ -156,7 +156,7 @@ func TestGuard_ReportsEachCauseOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	for _, cause := range []error{errOtherUser, errOtherUser, errNoSocket, errNoSocket} {
+	for _, cause := range []error{ErrOtherUser, ErrOtherUser, errNoSocket, errNoSocket} {
 		g.Report(&net.TCPAddr{}, &net.TCPAddr{}, cause)
 	}
 	if text := log.String(); strings.Count(text, "WARN") != 2 || !strings.Contains(text, "has closed") {

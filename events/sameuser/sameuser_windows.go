@@ -89,7 +89,7 @@ func checkProcess(pid uint32) error {
 		return fmt.Errorf("read the user of this process: %w", err)
 	}
 	if !theirs.User.Sid.Equals(ours.User.Sid) {
-		return errOtherUser
+		return ErrOtherUser
 	}
 	return nil
 }

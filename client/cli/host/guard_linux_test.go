@@ -136,9 +136,9 @@ func TestNode_LogsTheDroppedWriteOfAClosedClient(t *testing.T) {
 	held := heldListener{listener, make(chan struct{})}
 	n, log := openWithoutLogins(t, host.Options{TCP: held})
 
-	// The first client only probes the port, which must not use up the warning.
+	// A probe of the port, and a handshake that was given up, must not use up the warning.
 	var writer net.Addr
-	for _, request := range []string{"", "SET k v\r\n"} {
+	for _, request := range []string{"", "*2\r\n$3\r\nDHT\r\n$4\r\ninfo\r\n", "SET k v\r\n"} {
 		conn, err := net.Dial("tcp", listener.Addr().String())
 		if err != nil {
 			t.Error(err)
