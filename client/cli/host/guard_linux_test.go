@@ -17,12 +17,17 @@ import (
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
 	"dht/configs"
+	"dht/events/sameuser"
 	"dht/nodes/nodetest/needs"
 )
 
 // openWithoutLogins starts a node with every port for clients. It returns the node, and a function that reads its log.
 func openWithoutLogins(t *testing.T, o host.Options) (*host.Node, func() string) {
 	t.Helper()
+	if guard, _ := sameuser.New(needs.Logger(t)); guard == nil {
+		needs.Missing(t, "this system does not show the owners of connections")
+	}
+
 	o.Node = configs.Node{Name: "a", Rule: "otherwise", Data: t.TempDir(),
 		Bus: needs.Addr(t), TCP: needs.Addr(t), HTTP: needs.Addr(t)}
 	o.Config = &configs.Config{File: "the test", Name: "own", Epoch: 1, Copies: 1, Nodes: []configs.Node{o.Node}}
@@ -128,11 +133,11 @@ func (l heldListener) Accept() (net.Conn, error) {
 
 func TestNode_LogsTheDroppedWriteOfAClosedClient(t *testing.T) {
 	t.Parallel()
-	needs.OtherUser(t) // as root, the check is certain to be available
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
+	defer listener.Close()
 	held := heldListener{listener, make(chan struct{})}
 	n, log := openWithoutLogins(t, host.Options{TCP: held})
 
