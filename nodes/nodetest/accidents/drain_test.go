@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"dht/client"
+	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
 
@@ -44,12 +45,18 @@ func (h *household) drain(e event) {
 	}
 
 	// So few keys move within milliseconds. An absent receiver keeps some on the leaving node until the fault strikes.
+	hasBegun := "The cluster is now at epoch"
 	if e.receiverIsOff {
 		others[1].stopNode(syscall.SIGTERM)
 	}
+	// dht drain would refuse that, but finishes a change whose receiver has failed just after the start.
+	if e.receiverIsOff && h.oracle.copies() < 3 {
+		h.beginRemoval(via, leaver)
+		hasBegun = leaver.name + " is leaving the cluster already"
+	}
 
 	command := h.command(via, "drain", leaver.name, "--yes", "--timeout", drainTimeout.String())
-	h.awaitOutput(command, "The cluster is now at epoch")
+	h.awaitOutput(command, hasBegun)
 	h.strike(e.fault, leaver, others)
 
 	// If the receiver returns first, the verdicts that follow depend on the leaving node alone.
@@ -70,6 +77,21 @@ func (h *household) drain(e event) {
 		h.start(m, false)
 	}
 	h.awaitServing()
+}
+
+// beginRemoval applies the map without leaver, and skips the checks of dht drain.
+func (h *household) beginRemoval(via, leaver *machine) {
+	h.t.Helper()
+	next := h.oracle.current.Cluster()
+	next.Epoch++
+	next.Nodes = slices.DeleteFunc(next.Nodes, func(n events.Member) bool { return n.Name == leaver.name })
+
+	o := h.admin
+	o.Timeout = drainTimeout
+	c, err := client.ConnectTCP(h.t.Context(), via.addr(), o)
+	check(h.t, err)
+	defer c.Close()
+	check(h.t, c.Apply(h.t.Context(), next))
 }
 
 // awaitOutput waits until a command has printed text.

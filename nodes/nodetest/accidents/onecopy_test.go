@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
@@ -49,8 +51,8 @@ var changes = map[string]func(*trio) string{
 // TestOneCopy_NothingGetsWorse lets one of three nodes have a trouble. The owner then changes the cluster, or follows
 // the advice of dht doctor. It demands:
 //
-//   - A key that could be read before can be read afterwards with the same value, through every node. Otherwise the
-//     command has warned that keys become unavailable. With all nodes healthy, no command warns or refuses.
+//   - A key that could be read before can be read afterwards with the same value, through every node. Only a key of
+//     the troubled node is excused, if the command has warned. With all nodes healthy, no command warns or refuses.
 //   - The advice changes no key of a healthy node, and ends with no key older than last night's backup.
 //   - A dump has every key that a get returns, and dht status calls all keys available only if they are.
 //   - The healthy nodes start again.
@@ -112,7 +114,7 @@ func checkChange(c *trio, trouble trouble, change func(*trio) string) {
 		c.t.Fatal("the change does not simply succeed, although all nodes are healthy")
 	}
 	if hasWarned {
-		before = nil
+		maps.DeleteFunc(before, func(_ string, r client.Result) bool { return r.Node == "mac" })
 	}
 
 	c.checkReadable(before)

@@ -259,6 +259,7 @@ func TestDrain_HeirIsDown(t *testing.T) {
 	drain.wait()
 	output := strings.Join(strings.Fields(drain.output()), " ")
 	isExplained := strings.Contains(output, "could take the unclaimed keys, but it does not serve") &&
+		strings.Contains(output, "once "+c.second.name+" works again") &&
 		strings.Contains(output, "--rule "+c.second.name+"=otherwise")
 	if drain.cmd.ProcessState.Success() || strings.Contains(output, question) || !isExplained || c.file() != before {
 		t.Errorf("want no question, an unchanged file, and a refusal with the complete command:\n%s", drain.output())
@@ -363,5 +364,49 @@ func TestDrain_OwnMachine(t *testing.T) {
 
 	if output := first.dht("doctor").succeed(); !strings.Contains(output, "only a client") {
 		t.Errorf("doctor does not say that the node has left:\n%s", output)
+	}
+}
+
+// At one copy, no change may give the keys of a healthy node to one that is down. The advised drain leads on.
+func TestDrain_ReceiverIsDown(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	c := newJoined(t, 1, equalRules)
+	want, err := c.first.dump("--node", c.second.name)
+	check(t, err)
+	c.kill()
+
+	var advised string
+	for _, command := range [][]string{
+		{"drain", c.second.name},
+		{"apply", "--rule", c.second.name + "=nothing"},
+		{"invite", "nas", "--copies", "2"},
+	} {
+		p := c.first.dht(append(command, "--yes")...)
+		if token, _ := awaitToken(p); token != "" {
+			t.Fatalf("%v prints a token", command)
+		}
+		p.wait()
+		advised = regexp.MustCompile(`drain ` + c.leaving.name + ` --lose-keys`).FindString(p.output())
+		if p.cmd.ProcessState.ExitCode() != 4 || advised == "" {
+			t.Fatalf("%v: want a refusal with advice:\n%s", command, p.output())
+		}
+
+		output := c.first.dht(append(command, "--dry-run")...).succeed()
+		if !strings.Contains(output, "would end with: refused") {
+			t.Errorf("%v: the dry run does not show the refusal:\n%s", command, output)
+		}
+	}
+
+	c.first.dht(append(strings.Fields(advised), "--yes")...).succeed()
+	c.first.dht("drain", c.second.name, "--yes").succeed()
+	got, err := c.first.dump()
+	check(t, err)
+	for key, value := range want {
+		if got[key] != value {
+			t.Errorf("%s has the value %q, want %q", key, got[key], value)
+		}
 	}
 }

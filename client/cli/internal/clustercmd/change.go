@@ -221,14 +221,22 @@ func (ch *change) checkAdmin(ctx context.Context) error {
 	return app.CheckAdmin(ctx, ch.c, ch.nodes)
 }
 
-// checkReceivers returns an error unless the keys can move. Nodes that are to receive some must be up: new ones, and
-// those that so far stored only what their rule matches.
+// checkReceivers returns an error unless the keys can move, and stay available. A dry run goes on all the same.
 func (ch *change) checkReceivers(ctx context.Context) error {
+	hidesKeys := checkKeysStayAvailable(ch.a, ch.nodes, ch.before, ch.after)
 	if ch.o.dryRun {
+		noteRefusal(ch.a, hidesKeys)
 		return nil
 	}
-	return cmp.Or(checkConfinedNodesUp(ch.nodes, ch.before, ch.after), checkCanHandOver(ch.nodes, ch.before),
+	return cmp.Or(checkConfinedNodesUp(ch.nodes, ch.before, ch.after), checkCanHandOver(ch.nodes, ch.before), hidesKeys,
 		checkNewNodesUp(ctx, ch.c, ch.before, ch.after))
+}
+
+// noteRefusal shows the error with which a dry run would otherwise end, unless that is nil.
+func noteRefusal(a *app.App, err error) {
+	if err != nil {
+		a.Notef("Without --dry-run, the command would end with: %s", app.UserMessage(err))
+	}
 }
 
 // giveUpLost declares the removed nodes that are down as lost, so that the change does not wait for their keys.

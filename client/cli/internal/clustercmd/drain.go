@@ -70,9 +70,6 @@ func (d drain) run(ctx context.Context) error {
 		return err
 	}
 	probeDisks(ctx, d.a, d.c, d.nodes)
-	if err := checkFewerCopies(d.nodes, d.before, d.after); err != nil {
-		return err
-	}
 	if err := d.checkReceivers(ctx); err != nil {
 		return err
 	}
@@ -136,7 +133,12 @@ func (d drain) wanted(before *placement.Map) (events.Cluster, error) {
 	} else if o.asksUser(a) {
 		return proposed, nil
 	}
-	return named, fmt.Errorf("%w\nto remove %s all the same, run: %s", refusal, full.node,
+
+	when := "all the same"
+	if needed := hidingNode(nodes, before, after); needed != "" { // until then, that command is refused
+		when = "once " + needed + " works again"
+	}
+	return named, fmt.Errorf("%w\nto remove %s %s, run: %s", refusal, full.node, when,
 		a.CommandLine(o.drainCommand(full)))
 }
 

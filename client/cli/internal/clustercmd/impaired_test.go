@@ -120,3 +120,27 @@ func TestImpairedWarnings(t *testing.T) {
 		}
 	}
 }
+
+func TestHidingNode(t *testing.T) {
+	const idleA = "nothing,otherwise,otherwise"
+	for _, tt := range []struct {
+		name              string
+		copies, newCopies events.Copies
+		rules, newRules   string
+		states, want      string
+	}{
+		{"keys move to it", 1, 1, idleA, threeEqual, "down up up", "a"},
+		{"keys move to one that cannot write", 1, 1, idleA, threeEqual, "read-only up up", "a"},
+		{"keys move from it", 1, 1, threeEqual, idleA, "down up up", ""},
+		{"a node joins", 1, 1, threeEqual, fourEqual, "down up up", ""},
+		{"a node joins with a second copy", 1, 2, threeEqual, fourEqual, "down up up", "a"},
+		{"it gets one of three copies", 1, 3, threeEqual, threeEqual, "down up up", ""},
+		{"it keeps the only copy", 3, 1, threeEqual, threeEqual, "down up up", "a"},
+	} {
+		before := withRules(t, tt.copies, tt.rules)
+		after := withRules(t, tt.newCopies, tt.newRules)
+		if got := hidingNode(inStates(before, tt.states), before, after); got != tt.want {
+			t.Errorf("%s: got %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}

@@ -92,33 +92,6 @@ func heirHarm(nodes []client.NodeStatus, before, after *placement.Map, heir stri
 	return ""
 }
 
-// checkFewerCopies refuses a drain that lowers the copies if keys would newly need a node that does not serve, or
-// cannot store the map. That is so if one of three nodes is down, and another is drained.
-func checkFewerCopies(nodes []client.NodeStatus, before, after *placement.Map) error {
-	if after.Copies() >= before.Copies() {
-		return nil
-	}
-
-	noEarlierMaps := []*placement.Map{} // nil would mean that they are unknown
-	failed := namesOf(nodes, func(n client.NodeStatus) bool { return !serves(n) || cannotAdoptMap(n) })
-	moves := placement.Compare(before, after).Moves
-	for _, name := range after.Needs(nil, noEarlierMaps).Blocking(failed) {
-		n := statusOf(nodes, name)
-		gains := slices.ContainsFunc(moves, func(m placement.Move) bool { return m.To == name })
-		if slices.Contains(neededNodes(before), name) && !gains && !cannotAdoptMap(n) {
-			continue // its keys are unavailable already
-		}
-
-		state := "is down: start it, or drain that node first"
-		if n.Up {
-			state = "is not ready: follow dht doctor first"
-		}
-		return fmt.Errorf("%w: with copies = %s, keys would need %s, which %s; nothing was changed", events.ErrRefused,
-			after.Copies(), name, state)
-	}
-	return nil
-}
-
 // describeRemoval says in words what a drain changes besides the nodes, and which failures the cluster then survives.
 func describeRemoval(a *app.App, before, after *placement.Map) {
 	var lines []string

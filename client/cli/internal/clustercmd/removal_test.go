@@ -83,7 +83,7 @@ func TestDrainCommand_KeepsTheFlags(t *testing.T) {
 	}
 }
 
-func TestCheckFewerCopies(t *testing.T) {
+func TestHidingNode_Drain(t *testing.T) {
 	const phone = `prefix "p/" only,`
 	for _, tt := range []struct {
 		copies, newCopies events.Copies
@@ -98,24 +98,38 @@ func TestCheckFewerCopies(t *testing.T) {
 		{3, 2, threeEqual, "read-only up up", true},
 		{3, 2, threeEqual + ",nothing", "up up down down", false},
 		{2, 1, threeEqual, "down up up", false},
-		{2, 2, threeEqual, "down up up", false},
+		{2, 2, threeEqual, "down up up", true},
 		{2, 1, phone + "otherwise,otherwise", "down up up", false},
 		{2, 1, phone + "otherwise,otherwise", "read-only up up", true},
 		{3, 2, phone + threeEqual, "down up up up", true},
+
+		{1, 1, threeEqual, "down up up", true},
+		{1, 1, threeEqual, "missing up up", true},
+		{1, 1, threeEqual, "damaged up up", true},
+		{1, 1, threeEqual, "full up up", false},
+		{1, 1, threeEqual, "up up damaged", false},
+		{1, 1, phone + "otherwise,otherwise", "down up up", false},
+		{3, 3, fourEqual, "down up up up", false},
+		{3, 3, fourEqual + "," + threeEqual, "down down up up up up up", true},
+
+		// A lost machine stays removable, although its keys go to another one that is down.
+		{1, 1, fourEqual + ",otherwise", "down up down up up", false},
+		{2, 2, fourEqual + ",otherwise", "down up down up up", false},
+		{3, 3, fourEqual + "," + threeEqual, "down down down up up up up", false},
 	} {
 		before := withRules(t, tt.copies, tt.rules)
 		_, _, after := completed(t, before, removal{node: "c", copies: tt.newCopies})
-		if err := checkFewerCopies(inStates(before, tt.states), before, after); (err != nil) != tt.refused {
-			t.Errorf("%+v: got %v", tt, err)
+		if got := hidingNode(inStates(before, tt.states), before, after); (got != "") != tt.refused {
+			t.Errorf("%+v: got %q", tt, got)
 		}
 	}
 }
 
 // Some keys need a already. With the new rule, all do.
-func TestCheckFewerCopies_KeysMoveToANodeThatIsDown(t *testing.T) {
+func TestHidingNode_KeysMoveToANodeThatIsDown(t *testing.T) {
 	before := withRules(t, 2, threeEqual)
 	_, _, after := completed(t, before, removal{node: "c", edits: edits{1, ruleChanges{"b": "nothing"}}})
-	if err := checkFewerCopies(inStates(before, "down up up"), before, after); err == nil {
+	if hidingNode(inStates(before, "down up up"), before, after) != "a" {
 		t.Error("got no refusal")
 	}
 }
