@@ -102,6 +102,7 @@ func TestCurrent_YieldsOnlyTheDifferences(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.start("linux")
+	c.until(func() bool { return cl.ConfirmLoss(t.Context(), "linux") == nil }, "the loss cannot be confirmed")
 	wantChanges(t, until(events.EventCurrent), "put k/l1=old", "put k/l2=old", "delete k/l4=")
 }
 

@@ -18,6 +18,11 @@ type Origin struct {
 	// LostUpTo is the newest version that other nodes remember, and that the store lacked when it was accepted as an
 	// older copy or a replacement. It does not make the store outdated once keys have several copies.
 	LostUpTo Version `json:"lost_up_to,omitzero"`
+	// Lacks is the newest version that other nodes remember, and that the store lacked when its node stopped
+	// serving for that reason. The node waits while it exceeds Confirmed.
+	Lacks Version `json:"lacks,omitzero"`
+	// Confirmed is the version up to which an operator has accepted that the store may lack writes.
+	Confirmed Version `json:"confirmed,omitzero"`
 	// Peers has, for each other node, the ID of the store in which it first reported records.
 	Peers map[string]Version `json:"peers,omitempty"`
 }

@@ -54,7 +54,8 @@ type Node struct {
 // nodes of such a cluster concurrently.
 //
 // A data directory that must not be used any more, such as an older copy, is renamed, and the node starts with an
-// empty one. An invalid configuration is reported as [events.ErrConfig].
+// empty one. With one copy of each key, a node on an older copy serves nothing until [client.Client.ConfirmLoss].
+// An invalid configuration is reported as [events.ErrConfig].
 func Start(ctx context.Context, o Options) (*Node, error) {
 	opts, err := o.hostOptions()
 	if err != nil {

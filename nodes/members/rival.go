@@ -30,11 +30,16 @@ var ErrOutdated = errors.New("with newer data: leave this one stopped, " +
 // directions, so the two do not both exit. If it is true in neither, the process that started later exits.
 func Outdated(a, b *events.Info) bool {
 	areRivals := a.Node == b.Node && a.Cluster.Name == b.Cluster.Name
-	if !areRivals || !a.Yields || !b.Yields || b.Unavailable {
+	if !areRivals || !a.Yields || !b.Yields {
 		return false
 	}
 
+	// An original that lacks the writes of its clone waits as an older copy, but still displaces the clone.
+	mayBeOriginal := a.Origin == b.Origin && !b.RestoredUpTo.IsZero()
+
 	switch {
+	case b.Unavailable && !mayBeOriginal:
+		return false
 	case a.Origin != b.Origin:
 		// The stores are unrelated, so their versions do not show which is the right one. a exits only if it cannot
 		// serve, and b has some data.

@@ -21,6 +21,12 @@ func TestOutdated(t *testing.T) {
 		"each lacks writes of the other": {func(c, o *events.Info) {
 			c.RestoredUpTo, c.Newest, o.RestoredUpTo = c.Newest, at(15), o.Newest
 		}, true},
+		"the original waits for the writes of the clone": {func(c, o *events.Info) {
+			c.RestoredUpTo, c.Newest, o.RestoredUpTo, o.Unavailable = c.Newest, at(15), o.Newest, true
+		}, true},
+		"unrelated stores that both wait": {func(c, o *events.Info) {
+			c.Origin, c.Unavailable, o.RestoredUpTo, o.Unavailable = at(1), true, o.Newest, true
+		}, false},
 		"both have written, and no peer knows": {func(c, o *events.Info) { c.Newest, o.Newest = at(15), at(25) }, false},
 		"several copies":                       {func(c, _ *events.Info) { c.Yields = false }, false},
 		"another node":                         {func(c, _ *events.Info) { c.Node = "nas" }, false},

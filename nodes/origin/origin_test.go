@@ -21,6 +21,7 @@ var firstID, lastWrite, secondID = at(1), at(5), at(9)
 var (
 	intact    = origin.Store{ID: firstID, Newest: lastWrite}
 	restored  = origin.Store{ID: firstID, Newest: at(2)}
+	waiting   = origin.Store{ID: firstID, Newest: at(2), Lacks: lastWrite} // restored, and found out
 	created   = origin.Store{ID: secondID, IsNew: true}
 	missing   = origin.Store{ID: secondID, Missing: secondID, IsNew: true}
 	unaware   = origin.Store{ID: secondID, Newest: at(10)} // has served without evidence
@@ -89,6 +90,10 @@ func inStream(s *origin.Store) { s.InStream = true }
 
 func behind(s *origin.Store) { s.Newest = at(3) }
 
+func confirmedAt(minute int) func(*origin.Store) {
+	return func(s *origin.Store) { s.Confirmed = at(minute) }
+}
+
 func TestDecide(t *testing.T) {
 	type facts = origin.Facts
 	fromOne := []*placement.Map{one}
@@ -135,7 +140,7 @@ func TestDecide(t *testing.T) {
 		{"a peer remembers another store", facts{Store: unaware, Map: one, Peer: witness(one)}, origin.Missing},
 		{"a store without an ID is older, not confirmed", facts{
 			Store: origin.Store{Newest: at(2)}, Map: one, Peer: witness(one),
-		}, origin.ServeOlder},
+		}, origin.Older},
 		{"a peer of an earlier map does", facts{Store: unaware, Map: moved, Peer: witness(one)}, origin.Serve},
 
 		{"missing, and the record is gone", facts{Store: missing, Map: one, Earlier: settled}, origin.Missing},
@@ -179,7 +184,27 @@ func TestDecide(t *testing.T) {
 			Store: origin.Store{Origin: confirmed.Origin}, Map: two, Replicated: true, Peer: witness(two),
 		}, origin.Serve},
 
-		{"restored", facts{Store: restored, Map: one, Peer: witness(one)}, origin.ServeOlder},
+		{"restored", facts{Store: restored, Map: one, Peer: witness(one)}, origin.Older},
+		{"restored, and no peer is up", facts{Store: waiting, Map: one}, origin.Older},
+		{"restored, and it has stored a record since it was found out", facts{
+			Store: with(waiting, func(s *origin.Store) { s.Newest = at(10) }), Map: one, Peer: witness(one),
+		}, origin.Older},
+		{"restored and confirmed",
+			facts{Store: with(waiting, confirmedAt(5)), Map: one, Peer: witness(one)}, origin.ServeOlder},
+		{"restored from a backup that had been confirmed",
+			facts{Store: with(restored, confirmedAt(3)), Map: one, Peer: witness(one)}, origin.Older},
+		{"restored under a release that asked for no confirmation", facts{
+			Store: with(restored, func(s *origin.Store) { s.LostUpTo = lastWrite }), Map: one, Peer: witness(one),
+		}, origin.ServeOlder},
+		{"restored without keys",
+			facts{Store: restored, Map: keyless, Earlier: settled, Peer: witness(keyless)}, origin.ServeOlder},
+		{"restored while its keys move away",
+			facts{Store: restored, Map: keyless, Earlier: fromOne, Peer: witness(keyless)}, origin.Older},
+		{"restored in a stream at one copy",
+			facts{Store: with(restored, inStream), Map: one, Peer: witness(one)}, origin.ServeOlder},
+		{"a confirmation does not count at two copies", facts{
+			Store: with(restored, confirmedAt(9)), Map: two, Replicated: true, Peer: witness(two),
+		}, origin.SetAside},
 		{"restored at two copies", facts{Store: restored, Map: two, Replicated: true, Peer: witness(two)}, origin.SetAside},
 		{"restored in a stream",
 			facts{Store: with(restored, inStream), Map: two, Replicated: true, Peer: witness(two)}, origin.Serve},

@@ -58,6 +58,10 @@ func TestRepair(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", how, err)
 		}
+		// Only a repair that has removed something confirms a loss.
+		if confirmed := j.Origin().Confirmed; confirmed.IsZero() != (len(before.Damage) == 0) {
+			t.Fatalf("%s: after repairing %v: the loss is confirmed up to %s", how, before.Damage, confirmed)
+		}
 		h := storetest.NewHarness(t, j)
 		for key := range expected {
 			if _, err := j.Get([]byte(key)); err != nil {

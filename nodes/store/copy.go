@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"dht/events"
+	"dht/events/util/times"
 )
 
 // copyPage is how many records are copied at once.
@@ -30,6 +31,8 @@ func Copy(from, to *Journal) (n int, err error) {
 
 	// Copy the metadata as it is, except for End, the end of the log, which refers to each journal's own segments.
 	meta := from.Owner()
+	// The newest write may have been a delete whose tombstone is gone. The copy is no older for that.
+	meta.Origin.Confirmed = times.Later(meta.Origin.Confirmed, from.Newest())
 	err = to.noteAndWait(func(o *Ownership) {
 		meta.End = o.End
 		*o = meta

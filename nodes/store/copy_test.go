@@ -22,6 +22,9 @@ func TestCopy_HasValuesAndTombstones(t *testing.T) {
 	h.Store = to
 	h.Want(value)
 	h.Want(tombstone)
+	if got := to.Origin().Confirmed; got != from.Newest() {
+		t.Errorf("the copy may lack writes up to %s, want %s", got, from.Newest())
+	}
 
 	if _, err := store.Copy(from, to); !errors.Is(err, events.ErrRefused) {
 		t.Errorf("a copy into a journal with records: got %v, want ErrRefused", err)

@@ -65,9 +65,13 @@ func testClone(t *testing.T, writes bool) {
 	founder.stop() // it must remember what the original held
 	linux.start(t, "dht node").await(readyPattern)
 
-	outdated := boot(clone)
+	outdated := clone.start(t, "dht node pi")
 	outdated.await("older copy")
 	if writes {
+		needs.Until(t, "the loss is confirmed", func() bool {
+			return strings.Contains(linux.run(t, "dht confirm-loss pi 2>&1 || true", os.Getenv("PATH")), "serves again")
+		})
+		linux.awaitReady(t, os.Getenv("PATH"))
 		dht("put pi/fan off")
 		dht("delete pi/door")
 		outdated.stop()

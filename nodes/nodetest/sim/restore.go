@@ -22,8 +22,8 @@ import (
 //     nodes. See [RunOldFolder].
 //   - If a majority was restored and has acknowledged new writes, those nodes must keep their directories, or the new
 //     writes would be lost. See [RunRestoredMajority].
-//   - If keys have one copy, the node must keep its directory, because no other node has its keys. See
-//     [RunRestoredAtOneCopy].
+//   - If keys have one copy, the node must keep its directory, because no other node has its keys. It serves once
+//     the loss is confirmed. See [RunRestoredAtOneCopy].
 //
 // Each run has a script, which schedules its faults with s.after. The script itself takes no simulated time, so
 // whatever it calls directly happens before all that it schedules.
@@ -163,6 +163,7 @@ func (s *Simulation) restoreAtOneCopy() {
 		owner.crash()
 		owner.disk = backup
 		s.after(s.upTo(time.Second), owner.start)
+		owner.confirmLoss()
 	})
 
 	// Change to three copies. The change may also begin before the node is back.
@@ -182,6 +183,17 @@ func (s *Simulation) restoreAtOneCopy() {
 			s.violations = append(s.violations, owner.name+" has set aside a directory that was restored at one copy")
 		}
 	})
+}
+
+// confirmLoss acts as an operator who runs dht confirm-loss as soon as the node waits for that.
+func (m *machine) confirmLoss() {
+	switch p := m.process; {
+	case p != nil && p.node.Missing() != nil:
+		m.log(m.name, "has its loss confirmed")
+		p.handleError(p.node.ConfirmLoss())
+	case m.now < faultPeriod:
+		m.after(100*time.Millisecond, m.confirmLoss)
+	}
 }
 
 // keyOwnedBy returns a key with the given prefix whose first owner is m.

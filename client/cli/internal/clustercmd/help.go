@@ -103,10 +103,11 @@ const confirmLossHelp = `Let a node serve again after its data was permanently l
 
 With one copy of each key, a node that starts with an empty data directory
 serves nothing if it has run before, because its disk may only be unmounted.
-With several copies, it does so if the other nodes are empty too.
+So does a node that starts with an older copy of its directory, such as a
+backup. With several copies, a node waits only if all nodes are empty.
 
-This command confirms that the data is lost. The node then reports its former
-keys as not found, and accepts writes. Copies on other nodes are not given up.
+This command confirms that the data is lost. The node then serves what its
+directory has, and accepts writes. Copies on other nodes are not given up.
 With several copies, run it for each node that dht status names. A transaction
 that the node had not finished may be undone, even if it was acknowledged.
 
