@@ -210,8 +210,8 @@ func TestDrain_Script(t *testing.T) {
 	// A drain that was interrupted may have completed in the background.
 	again := c.first.dht("drain", c.leaving.name, "--keep-access", "--yes")
 	again.wait()
-	if again.cmd.ProcessState.Success() || !strings.Contains(again.output(), "revoke "+c.leaving.name) {
-		t.Errorf("want an error, and the advice to revoke:\n%s", again.output())
+	if !again.cmd.ProcessState.Success() || !strings.Contains(again.output(), "revoke "+c.leaving.name) {
+		t.Errorf("want success, and the advice to revoke:\n%s", again.output())
 	}
 
 	c.first.dht("drain", c.leaving.name, "--dry-run").wait()

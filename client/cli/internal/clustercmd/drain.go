@@ -274,24 +274,27 @@ func (d drain) giveUp(ctx context.Context, withLeaving []client.NodeStatus) erro
 	return d.remove(ctx)
 }
 
-// finish is dht drain for a node that is neither a member nor leaving. An interrupted drain may have completed in
-// the background, without its revocation. That is then made up for, and the command succeeds if no keys were given up.
+// finish is dht drain for a node that is neither a member nor leaving, so that the command can be repeated. An
+// interrupted drain may have completed in the background, without its revocation. That is then made up for.
 func (d drain) finish(ctx context.Context) error {
 	a, c, o := d.a, d.c, d.o
 	name, nodes, current := d.removal.node, d.nodes, d.before
-	_, _, noSuchNode := findNode(current, name)
-	hasLeft := func(c events.MapChange) bool { return c.Kind == events.NodeLeft && c.Node == name }
-	if !slices.ContainsFunc(current.Cluster().Changes, hasLeft) {
+	if lastChange(current, events.NodeLeft, name) == 0 {
+		_, _, noSuchNode := findNode(current, name)
 		return noSuchNode
 	}
 
-	a.Notef("%s has left the cluster already.", name)
+	doubt := d.checkKeysHaveMoved()
 	if !o.revokes(nodes) || isRevoked(nodes, name) || o.dryRun {
+		if doubt == nil {
+			a.Notef("%s has left the cluster already.", name)
+		}
 		warnStillInFile(a, name)
 		adviseRevoke(a, nodes, name)
-		return noSuchNode
+		return doubt
 	}
 
+	a.Notef("%s has left the cluster already, but is not revoked yet.", name)
 	previewLockOut(a, o, nodes, []string{name})
 	if err := o.checkEpoch(current); err != nil {
 		return err
@@ -299,16 +302,38 @@ func (d drain) finish(ctx context.Context) error {
 	if err := confirmChange(ctx, a, o); err != nil {
 		return err
 	}
-	if err := (departure{before: nodes}).finishRemoval(ctx, a, c, o, name); err != nil {
-		return err
-	}
+	return cmp.Or((departure{before: nodes}).finishRemoval(ctx, a, c, o, name), doubt)
+}
 
+// checkKeysHaveMoved returns an error if a node that has left may have the only copy of some keys. A script may wipe
+// that node once the command has succeeded.
+func (d drain) checkKeysHaveMoved() error {
+	name, current := d.removal.node, d.before
+	left := lastChange(current, events.NodeLeft, name)
+	wasGivenUp := current.Lost(name) >= left
+	hadOtherCopies := current.Copies().Replicated() && lastChange(current, events.ChangedCopies, "") <= left
 	knowsHandover := func(n client.NodeStatus) bool { return n.Info.Map == current.ID() && n.Info.Earlier != nil }
-	if current.GaveUp(name) || !slices.ContainsFunc(nodes, knowsHandover) {
-		return fmt.Errorf("%w: the keys of %s may not all have moved: keep its data directory, which dht dump --data reads",
-			events.ErrRefused, name)
+
+	advice := ""
+	switch {
+	case !slices.ContainsFunc(d.nodes, knowsHandover):
+	case wasGivenUp && !hadOtherCopies && !d.o.loseKeys:
+		advice = ", or pass --lose-keys"
+	default:
+		return nil
 	}
-	return nil
+	return fmt.Errorf("%w: %s is no member any more, but its keys may not all have moved: "+
+		"keep its data directory, which dht dump --data reads%s", events.ErrRefused, name, advice)
+}
+
+// lastChange returns the epoch of the last change of a kind that m records for node, or 0.
+func lastChange(m *placement.Map, kind events.MapChangeKind, node string) (epoch uint64) {
+	for _, c := range m.Cluster().Changes {
+		if c.Kind == kind && c.Node == node {
+			epoch = max(epoch, c.Epoch)
+		}
+	}
+	return epoch
 }
 
 // record writes a drain to this machine's cluster file, if a person has confirmed it, or a script has named new

@@ -80,7 +80,8 @@ A node that is down can be removed as well. If it may hold the only copy of
 some keys, you must pass --lose-keys. That may undo its unfinished transactions.
 
 For a node that is leaving already, the command waits for its keys to move, or
-gives it up if it is down or has lost its data.`
+gives it up if it is down or has lost its data. For one that has left, it
+succeeds, unless keys may have been lost and you do not pass --lose-keys.`
 
 const drainExample = `  dht drain mac --dry-run
   dht drain mac

@@ -208,3 +208,47 @@ func TestCheckMajority_LostCAKey(t *testing.T) {
 		t.Errorf("with the CA key: got %v, want an error without the advice to recover", err)
 	}
 }
+
+// A repeated drain succeeds only if the node that has left may be wiped.
+func TestCheckKeysHaveMoved(t *testing.T) {
+	const left = 3
+	for _, tt := range []struct {
+		name              string
+		copies            events.Copies
+		lost, copiesSince uint64 // epochs
+		loseKeys, unknown bool
+		refused           bool
+	}{
+		{name: "it has handed over", copies: 1},
+		{name: "no node knows that", copies: 1, unknown: true, refused: true},
+		{name: "it was given up", copies: 1, lost: left, refused: true},
+		{name: "it was given up on purpose", copies: 1, lost: left, loseKeys: true},
+		{name: "it was given up in an earlier membership", copies: 1, lost: left - 1},
+		{name: "others had copies", copies: 2, lost: left, copiesSince: left},
+		{name: "the copies came later", copies: 2, lost: left, copiesSince: left + 1, refused: true},
+	} {
+		c := withRules(t, tt.copies, "otherwise,otherwise").Cluster()
+		c.Epoch = left + 1
+		c.Changes = []events.MapChange{{Epoch: left, Kind: events.NodeLeft, Node: "c"}}
+		if tt.copiesSince > 0 {
+			c.Changes = append(c.Changes, events.MapChange{Epoch: tt.copiesSince, Kind: events.ChangedCopies})
+		}
+		if tt.lost > 0 {
+			c.Lost = map[string]uint64{"c": tt.lost}
+		}
+		m, err := placement.New(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		nodes := inStates(m, "up up")
+		if !tt.unknown {
+			nodes[0].Info.Map = m.ID()
+			nodes[0].Info.Earlier = []events.Cluster{}
+		}
+		d := drain{&change{o: changeOptions{loseKeys: tt.loseKeys}, nodes: nodes, before: m}, removal{node: "c"}}
+		if err := d.checkKeysHaveMoved(); errors.Is(err, events.ErrRefused) != tt.refused {
+			t.Errorf("%s: got %v", tt.name, err)
+		}
+	}
+}
