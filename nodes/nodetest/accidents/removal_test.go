@@ -332,6 +332,9 @@ func TestProbe_BadDisk(t *testing.T) {
 		c.first.atTerminal("y", "drain", c.leaving.name).succeed()
 		c.leaving.node().wait()
 		check(t, c.checkKeys(want))
+		if log := c.leaving.node().output(); !strings.Contains(log, "check the disk and the system log") {
+			t.Errorf("the log does not say what to do:\n%s", log)
+		}
 	})
 }
 
