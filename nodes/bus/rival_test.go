@@ -34,6 +34,7 @@ func meetClone(t *testing.T, age time.Duration) *replica.Node {
 
 	clone := linux.Info()
 	clone.ID = events.NewClock(time.Now).Next()
+	clone.Unavailable = false // it has taken writes, so its loss was confirmed
 	clone.RestoredUpTo = events.LastAt(time.Now().Add(-time.Hour))
 	conn := connect(t, b)
 	direct, err := conn.SubscribeSync("dht.node.linux.info")
