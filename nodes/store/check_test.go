@@ -153,3 +153,34 @@ func FuzzSegment(f *testing.F) {
 		}
 	})
 }
+
+// A damaged store reports a version that is ahead of the clock, and peers remember that. After a repair, the node must
+// not take its directory for an older copy.
+func TestRepair_ConfirmsWhatTheDamagedStoreReported(t *testing.T) {
+	disk, _ := segments(t)
+	if err := disk.Remove("data/00000002.jsonl"); err != nil {
+		t.Fatal(err)
+	}
+	o := store.Options{Owner: owner, FS: disk, Now: storetest.NewHarness(t, nil).Now}
+	damaged, err := store.Open("data", o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	reported := damaged.Newest()
+	if err := damaged.Close(); err != nil {
+		t.Fatal(err)
+	}
+
+	if _, err := store.Repair("data", o); err != nil {
+		t.Fatal(err)
+	}
+
+	repaired, err := store.Open("data", o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer repaired.Close()
+	if confirmed := repaired.Origin().Confirmed; confirmed.Compare(reported) < 0 {
+		t.Errorf("the loss is confirmed up to %s, but the node has reported %s", confirmed, reported)
+	}
+}
