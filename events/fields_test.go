@@ -276,6 +276,9 @@ func TestDecodeRequestsOf_Entries(t *testing.T) {
 		{events.OpUpdate, `{"key":"a","update":"delete"}|{"key":"b","update":"set"}|v`, "a= b=v"},
 		{events.OpCommit, `{"key":"a","update":"delete","value":null}|{"key":"b","update":"set","value":"v"}`, "a= b=v"},
 		{events.OpCommit, `|    {"key":"a","update":"set","value":"v"}|    `, "a=v"},
+		{events.OpCommit, `{"key":"a","update":"add"}|{"key":"b","update":"delete"}`, "a= b="},
+		{events.OpUpdate, `{"key":"a","update":"delete","size":0}|{"key":"b","update":"delete"}`, "a= b="},
+		{events.OpCommit, `{"key":"a","update":"set","size":1}|v|{"key":"b","update":"delete"}`, "a=v b="},
 		{events.OpPut, `{"key":"a","size":1}|v|`, "a=v"},
 		{events.OpPut, `{"key":"a"}|v `, "a=v "},
 	} {

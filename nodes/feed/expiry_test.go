@@ -75,6 +75,32 @@ func TestLearner_TentativeExpiry(t *testing.T) {
 	}
 }
 
+// A delete is no expiry, whatever vote precedes it, and whichever owners report it.
+func TestLearner_DeleteAfterAnotherCandidate(t *testing.T) {
+	t.Run("a put", func(t *testing.T) {
+		h, a, b, c := newHarness(t, 3)
+		a.send(put(1))
+		sendFromEach(withKind(feed.Held, deletion(2)), b, c)
+		h.wantReports(changeOf(deletion(2)))
+	})
+
+	t.Run("an expiry, and the last vote is for a copy", func(t *testing.T) {
+		h, a, b, c := newHarness(t, 3)
+		sendFromEach(tentative(1), a, b)
+		c.send(deletion(2))
+		a.send(withKind(feed.Copy, deletion(2)))
+		h.wantReports(changeOf(deletion(2)))
+	})
+}
+
+// A renewal that reaches a quorum only by being copied is no expiry either.
+func TestLearner_CopiedRenewal(t *testing.T) {
+	h, a, b, c := newHarness(t, 3)
+	sendFromEach(tentative(1), a, b)
+	sendFromEach(withKind(feed.Held, put(2)), c, a)
+	h.wantReports(changeOf(put(2)))
+}
+
 // An owner that is away delays no expiry, and causes no read.
 func TestLearner_ExpiryWithoutAnOwner(t *testing.T) {
 	h, a, b, _ := newHarness(t, 3)

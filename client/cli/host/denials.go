@@ -22,7 +22,8 @@ func (n *Node) noteDenial(d broker.Denial) {
 		}
 	}
 
-	r := refusal.Refusal{Reason: refusal.Subject, Command: "PUB", Key: refusal.Shorten([]byte(events.Undiverted(d.Subject)))}
+	subject := refusal.Shorten([]byte(events.Undiverted(d.Subject)))
+	r := refusal.Refusal{Reason: refusal.Subject, Command: "PUB", Key: subject}
 	if d.Subscribe {
 		r.Command = "SUB"
 	}
