@@ -37,8 +37,9 @@ func TestExpired_SeveralCopies(t *testing.T) {
 
 // The release of a lock announces an expiry that the next write would take for announced.
 func TestRelease_AnnouncesAnOldExpiry(t *testing.T) {
+	votesByAge := map[time.Duration]string{-time.Minute: "[]", time.Millisecond: "[]", time.Minute: "[expire]"}
 	for _, copies := range []events.Copies{1, 3} {
-		for age, want := range map[time.Duration]string{-time.Minute: "[]", time.Millisecond: "[]", time.Minute: "[expire]"} {
+		for age, want := range votesByAge {
 			b := newStoppedFixture(t)
 			b.start("linux", cluster(1, copies))
 			b.StartExpiryClock()
@@ -65,6 +66,11 @@ func TestRelease_AnnouncesAnOldExpiry(t *testing.T) {
 			release := events.Request{Written: before, Expires: b.now.Add(-age).UnixMilli()}
 			if got := b.votesDuring(func() { write(release) }); got != want {
 				t.Errorf("copies = %s, %v after the expiry: the votes are %s, want %s", copies, age, got, want)
+			}
+
+			// Without a lock, the expiry has been announced before.
+			if got := b.votesDuring(func() { write(release) }); age > time.Second && got != "[]" {
+				t.Errorf("copies = %s: the votes for another write of the value are %s, want none", copies, got)
 			}
 		}
 	}

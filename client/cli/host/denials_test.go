@@ -76,3 +76,31 @@ func TestAccess_DenialsAreCounted(t *testing.T) {
 		t.Errorf("the refusals are %q, want %q", got, want)
 	}
 }
+
+// Only dht's own client probes dht's subjects. For any other, a refusal there is a request that has failed.
+func TestAccess_DenialsOnOwnSubjects(t *testing.T) {
+	t.Parallel()
+	l := newSecured(t)
+	for user, name := range map[string]string{"reader": "shop", "monitor": "dht client"} {
+		conn, err := nats.Connect(l.NATSAddr(), nats.Secure(l.tls), nats.UserInfo(user, passwordOf(user)),
+			nats.Name(name), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+
+		_, err = conn.SubscribeSync("orders.>")
+		if err := errors.Join(err, conn.Publish("dht.any.put", nil), conn.Flush()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	var got []string
+	for _, c := range l.Info().Refusals {
+		got = append(got, fmt.Sprint(c.User, " ", slices.Sorted(slices.Values(c.Commands))))
+	}
+	slices.Sort(got)
+	if want := []string{"monitor [SUB]", "reader [PUB SUB]"}; !slices.Equal(got, want) {
+		t.Errorf("the refusals are %q, want %q", got, want)
+	}
+}

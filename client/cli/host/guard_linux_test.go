@@ -2,6 +2,8 @@ package host_test
 
 import (
 	"bufio"
+	"cmp"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"log/slog"
@@ -105,6 +107,24 @@ func TestNode_ServesOnlyItsOwnUser(t *testing.T) {
 		if logged := strings.Contains(log(), reason); logged == insecure {
 			t.Errorf("insecure=%t: the log is\n%s", insecure, log())
 		}
+	}
+}
+
+// A login decides where there is one, whichever user of the machine has connected.
+func TestNode_WithUsersServesOtherUsers(t *testing.T) {
+	t.Parallel()
+	other := needs.OtherUser(t)
+	l := newSecured(t)
+	conn, err := other.Dial("tcp", l.TCPAddr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+
+	config := l.tls.Clone()
+	config.ServerName = cmp.Or(config.ServerName, "127.0.0.1")
+	if got := logIn(tls.Client(conn, config), "writer")("SET", "k", "v"); got != "+OK" {
+		t.Errorf("got %q, want +OK", got)
 	}
 }
 
