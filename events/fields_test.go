@@ -48,6 +48,8 @@ func TestDecodeRequests_ErrorNamesField(t *testing.T) {
 		`{"key":"a","id":"` + strings.Repeat("i", 65) + `"}`: "id",
 		`{"key":7}`:                                          "key",
 		`{"key64":"a"}`:                                      "key64",
+		`{"key":"a","x-ttl-ms":60000}`:                       "x-ttl-ms",
+		`{"key":"a","x-expiry":60000}`:                       "x-expiry",
 		`{"key":"a","x-TTL":60000}`:                          "x-TTL",
 		`{"key":"a","x-expires":60000}`:                      "x-expires",
 		`{"key":"a","value":{"x":1}}`:                        "value",
@@ -304,6 +306,21 @@ func TestCheckExpires(t *testing.T) {
 		err := events.CheckExpires(expires)
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("CheckExpires(%d) = %v, want %q", expires, err, want)
+		}
+	}
+}
+
+func TestDecodeRequestsOf_UnitOfExpires(t *testing.T) {
+	for expires, isValid := range map[string]bool{
+		"1800000000":          false,
+		"1800000000000":       true,
+		"1800000000000000":    false,
+		"9007199254740991":    true, // JavaScript's largest integer, for "never"
+		"1800000000000000000": false,
+	} {
+		_, err := events.DecodeRequestsOf(events.OpPut, []byte(`{"key":"a","value":"v","expires":`+expires+`}`))
+		if (err == nil) != isValid {
+			t.Errorf("expires = %s: got %v, want valid = %t", expires, err, isValid)
 		}
 	}
 }

@@ -21,8 +21,8 @@ var (
 	// ErrOtherUser reports a client of another user.
 	ErrOtherUser = errors.New("the client belongs to another user; " + rule)
 	// ErrClosed reports a client whose socket is gone.
-	ErrClosed = errors.New("the client has closed its connection before its user was known, " +
-		"so let it wait for a reply; " + rule)
+	ErrClosed = errors.New("the client has closed its connection before its user was known, and a node without " +
+		"logins serves only the user who started it: let the client wait for a reply")
 	// A system that shows only this user's sockets cannot tell the two causes apart.
 	errNoSocket = errors.New("the client has closed its connection without waiting for a reply, " +
 		"or belongs to another user; " + rule)

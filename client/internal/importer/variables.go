@@ -18,8 +18,8 @@ type variables struct {
 }
 
 const (
-	errUnknownName lineProblem = "has a reference other than ${NAME} to a name that an earlier line sets: " +
-		"write its value, or use single quotes to keep the text"
+	errUnknownName lineProblem = "has a reference that cannot be expanded, because it is not ${NAME}, " +
+		"or no earlier line has stored that name: write its value, or use single quotes to keep the text"
 	errBareName lineProblem = "has $ before a name that the file sets: " +
 		"write ${NAME} for the value of an earlier line, or use single quotes to keep the text"
 )

@@ -10,7 +10,7 @@ import (
 
 func TestRead_EnvReferences(t *testing.T) {
 	const kept = " ?kept a $ in line 1 as text, .* single quotes"
-	const unknown = "!bad request: line 2: this line has a reference other than ${NAME}"
+	const unknown = "!bad request: line 2: this line has a reference that cannot be expanded"
 	const bare = "!bad request: line 2: this line has $ before a name that the file sets"
 	checkReads(t, client.ReadOptions{}, map[string]string{
 		"A=1\nB=\"${A}\"\nC=<${B}${A}> # ${D}":   "A=1 B=1 C=<11>",
@@ -49,7 +49,7 @@ func TestRead_EnvReferences(t *testing.T) {
 
 	// A line must not get the value that a skipped line was to replace.
 	checkReads(t, client.ReadOptions{AllowIncomplete: true}, map[string]string{
-		"A=1\nA=${X}\nB=${A}\nC=3": "A=1 C=3 ?skipped line 2, .* ?skipped line 3, .* keep the text",
+		"A=1\nA=${X}\nB=${A}\nC=3": "C=3 ?skipped line 2, .* ?skipped line 3, .* keep the text",
 	})
 }
 

@@ -11,8 +11,11 @@ func TestRead_RefusesWhatItWouldSkip(t *testing.T) {
 	for _, test := range []struct{ format, text, refusal, rest string }{
 		{"env", "A=1\nstray\n", "line 2: ", "A=1 ?skipped line 2, which is not NAME=VALUE"},
 		{"env", "unset X\nA=1", "line 1: ", "A=1 ?skipped line 1, which is not NAME=VALUE"},
-		{"env", "A=${X}\nB=2\nC\nD=$B", "line 1: .* also correct line 3, line 4; ", "B=2 ?skipped line 1.*line 4.*text"},
-		{"env", "A=1\n" + strings.Repeat("x\n", 21), "line 2: .* line 21, further lines; ", "A=1 .*line 22, .*VALUE"},
+		{"env", "H=old\nB=2\nH=${X:-new}", "line 3: ", "B=2 ?skipped line 3.*the text"},
+		{"env", "H=${X}\nH=new", "line 1: ", "H=new ?skipped line 1.*the text"},
+		{"env", "A=${X}\nB=2\nC\nD=$B", "line 1: .* line 3, line 4 cannot be loaded either; ",
+			"B=2 ?skipped line 1.*line 4.*text"},
+		{"env", "A=1\n" + strings.Repeat("x\n", 21), "line 2: .* line 21, further lines cannot be loaded either; ", "A=1 .*line 22, .*VALUE"},
 		{"ini", "[s]\nflag\na=1", "line 2: ", "s/a=1 ?skipped line 2, which is not NAME=VALUE"},
 		{"ini", "set -a\na=1", "line 1: ", "a=1 ?skipped line 1, which is not NAME=VALUE"},
 		{"ini", "a=${b}\nc=1", "line 1: ", "c=1 ?skipped line 1, which has a reference.*text"},
