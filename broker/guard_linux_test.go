@@ -92,7 +92,7 @@ func TestGuard_ReloadKeepsAdmittedClients(t *testing.T) {
 				return
 			}
 		}
-		t.Fatal("the server has closed the connection")
+		t.Fatal("the connection has ended: ", lines.Err())
 	}
 	ping("CONNECT {}\r\n")
 

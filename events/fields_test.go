@@ -152,7 +152,7 @@ func TestDecodeRequestsOf(t *testing.T) {
 		{events.OpRecords, `"after":"a","upto":"b","to":"linux",` + v, ""},
 		{events.OpDigest, `"after":"a","upto":"b","value64":"AA=="`, ""},
 		{events.OpPut, `"key":"a","deleted":true`, "deleted"},
-		{events.OpUpdate, `"key":"a","update":"adopt","value":"v","expires":1000000000000,` + v, ""},
+		{events.OpUpdate, `"key":"a","update":"adopt","value":"v","expires":1,` + v, ""},
 		{events.OpUpdate, `"key":"a","update":"adopt","if":"absent",` + v, "if"},
 		{events.OpUpdate, `"update":"set","limit":1`, "limit"},
 	} {

@@ -66,11 +66,13 @@ func limits(p *probe) {
 	p.one("linux", events.OpPut, large, events.StatusError, events.ErrTooLarge)
 }
 
-// versions checks that the owner assigns a write's version, even if the sender supplies one.
+// versions checks that the owner assigns a write's version, even if a sender that names its map supplies one.
 func versions(p *probe) {
 	var last events.Version
+	mapID := p.cluster.Map.ID()
 	for _, off := range []time.Duration{time.Hour, 0, -time.Hour, 50 * 365 * 24 * time.Hour} {
-		write := events.Request{Key: []byte("l1"), Value: []byte(off.String()), Version: p.versionAt(off)}
+		write := events.Request{Key: []byte("l1"), Value: []byte(off.String()), Version: p.versionAt(off),
+			Map: mapID}
 		a := p.one("linux", events.OpPut, write, events.StatusStored, "")
 		if a.Version == write.Version || a.Version.Compare(last) <= 0 || a.Version.Time().After(p.cluster.Now()) {
 			p.Errorf("a write with a version %v ahead is stored as %s; want a current version after %s",
@@ -79,7 +81,7 @@ func versions(p *probe) {
 		last = a.Version
 		p.get("l1", string(write.Value))
 	}
-	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.versionAt(-time.Hour)},
+	p.one("linux", events.OpDelete, events.Request{Key: []byte("l1"), Version: p.versionAt(-time.Hour), Map: mapID},
 		events.StatusDeleted, "")
 	p.want(events.OpGet, request("l1"), "", events.ErrNotFound)
 }

@@ -62,8 +62,10 @@ func exchange(t *testing.T, dialer nats.CustomDialer, addr, request, last string
 	_ = conn.SetDeadline(time.Now().Add(needs.Patience))
 
 	_, _ = io.WriteString(conn, request)
-	for lines := bufio.NewScanner(conn); !strings.Contains(replies, last) && lines.Scan(); {
-		replies += lines.Text() + "\n"
+	for lines := bufio.NewReader(conn); !strings.Contains(replies, last) && err == nil; {
+		var line string
+		line, err = lines.ReadString('\n')
+		replies += line
 	}
 	return replies
 }

@@ -24,9 +24,8 @@ const applyHelp = `Apply the nodes, rules and copies of a cluster file to a runn
 Your cluster file follows, if it was up to date.
 
 The command shows which keys will move, warns if some will not fit on a disk,
-and asks for confirmation. More than half of the nodes must be up to begin a
-change. It completes once all affected nodes are up. A change is refused if
-available keys would then need a node that is down or not healthy.
+and asks for confirmation. A change needs more than half of the nodes, and must
+leave available keys available. It completes once all affected nodes are up.
 
 Start a new node with the new file before you apply it; the node waits until it
 is added. Keep a removed node running until the command says that it may be
