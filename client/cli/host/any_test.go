@@ -358,6 +358,16 @@ func TestBus_OneInboxForManyWrites(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
+		// A node that has missed a write answers its resend with unknown. A client takes the coordinator's answer, but
+		// this test takes the next one.
+		for _, n := range cluster.Nodes {
+			needs.Eventually(t, func() error {
+				_, err := p.conn.Request("dht.node."+n.Name+".info", nil, needs.Patience)
+				return err
+			})
+		}
+
 		for _, watched := range []bool{false, true} { // while they are watched, nodes give requests an ID
 			if watched {
 				if _, err := p.conn.Request("dht.node.n2.watch", nil, needs.Patience); err != nil {
