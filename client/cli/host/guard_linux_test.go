@@ -65,7 +65,7 @@ func exchange(t *testing.T, dialer nats.CustomDialer, addr, request, last string
 	for lines := bufio.NewReader(conn); !strings.Contains(replies, last) && err == nil; {
 		var line string
 		line, err = lines.ReadString('\n')
-		replies += line
+		replies += strings.Replace(line, "\r", "", 1)
 	}
 	return replies
 }
