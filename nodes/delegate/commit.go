@@ -1,0 +1,136 @@
+package delegate
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"dht/events"
+	"dht/nodes/txn"
+)
+
+// Commit is a client's message on dht.any.commit. As JSON, it is the message of [tcp.OpExecute]. A node that does not
+// know that form takes it for a transaction without commands, and hands it back.
+type Commit struct {
+	Terms
+	Message []byte `json:"commit,omitempty"` // as the client has sent it; the receiving node has authorized it
+}
+
+// commitReply is the reply to a [Commit].
+type commitReply struct {
+	Answer    []byte   `json:"answer"` // one [events.Answer]
+	Contended [][]byte `json:"contended,omitempty"`
+}
+
+// replyPrefix precedes a commitReply, because a reply that begins with a brace hands the transaction back.
+const replyPrefix = "+"
+
+// Commit executes c, whose message has the given entries, and passes the outcome to reply. It returns when the keys
+// that it has locked on this node are released.
+//
+// A commit begins on this node, which saves a round trip. If one of its keys is contended, or turns out to be, it goes
+// to that key's coordinator. It runs here after all if this node is the coordinator, or if that hands it back.
+func (d *Delegator) Commit(c Commit, entries []events.Request, reply func(events.Answer, error)) {
+	t, err := d.Transactions.NewCommit(entries)
+	if err != nil {
+		reply(events.Answer{}, err)
+		return
+	}
+
+	if d.Pool != nil && len(d.Contended(t.Keys)) == 0 {
+		tentative := t.Clone()
+		tentative.Tentative = true
+		defer tentative.Wait()
+		if err := d.run(c.Terms, tentative); !errors.Is(err, txn.ErrContended) {
+			reply(tentative.Answer, err)
+			return
+		}
+	}
+
+	if answer, done, err := d.sendCommit(c, t); done {
+		reply(answer, err)
+		return
+	}
+
+	defer t.Wait()
+	err = d.run(c.Terms, t)
+	reply(t.Answer, err)
+}
+
+// run executes t on this node.
+func (d *Delegator) run(terms Terms, t *txn.Commit) error {
+	batch := d.Coordinator.NewBatch(func() {}, func() {})
+	batch.Author = terms.Author
+	batch.Cutoff = terms.Cutoff
+	batch.Until = terms.Until
+	t.Tenant = terms.Tenant
+	return d.Transactions.Run(batch, events.LevelQuorum, &t.Txn)
+}
+
+// sendCommit sends c to the coordinator of its contended keys. It reports false if there is no such other node, or if
+// that has not executed it. Nothing has happened then.
+func (d *Delegator) sendCommit(c Commit, t *txn.Commit) (answer events.Answer, done bool, err error) {
+	if d.Pool == nil {
+		return answer, false, nil
+	}
+	target := d.Coordinator.Executor(d.Contended(t.Keys))
+	if target == "" {
+		return answer, false, nil
+	}
+
+	reply, err := d.Send(target, Transaction{
+		Terms:        c.Terms,
+		Size:         len(c.Message),
+		IsReadOnly:   len(t.Writes()) == 0,
+		IsRecallable: true,
+		Writes:       t.Writes(),
+		Encode:       func(terms Terms) ([]byte, error) { return json.Marshal(Commit{terms, c.Message}) },
+		IsUnknown: func(reply []byte) bool {
+			answer, _, _ := decodeCommitReply(reply)
+			return answer.Code == events.ErrUnknown
+		},
+	})
+	if err != nil {
+		return answer, errors.Is(err, events.ErrUnknown), err
+	}
+
+	answer, contended, err := decodeCommitReply(reply)
+	if err != nil {
+		return answer, true, fmt.Errorf("%w: the reply of %s is invalid: %w", events.ErrUnknown, target, err)
+	}
+	d.NoteContended(contended)
+	return answer, true, nil
+}
+
+func decodeCommitReply(message []byte) (answer events.Answer, contended [][]byte, err error) {
+	var reply commitReply
+	if err := json.Unmarshal(bytes.TrimPrefix(message, []byte(replyPrefix)), &reply); err != nil {
+		return answer, nil, err
+	}
+	_, err = events.NextAnswer(reply.Answer, &answer)
+	return answer, reply.Contended, err
+}
+
+// ServeCommit executes a commit for another node, and returns the reply. An error hands the commit back.
+func (d *Delegator) ServeCommit(c Commit) ([]byte, error) {
+	entries, err := events.DecodeRequestsOf(events.OpCommit, c.Message)
+	if err != nil {
+		return nil, err
+	}
+	t, err := d.Transactions.NewCommit(entries)
+	if err != nil {
+		return nil, err
+	}
+
+	switch err := d.run(c.Terms, t); {
+	case MaySucceedElsewhere(err):
+		return nil, err
+	case err != nil:
+		t.Answer = d.Coordinator.Node.Refuse(err)
+	}
+
+	reply := commitReply{Answer: events.AppendAnswers(nil, t.Answer), Contended: d.Contended(t.Keys)}
+	text, _ := json.Marshal(reply) // cannot fail
+	return append([]byte(replyPrefix), text...), nil
+}

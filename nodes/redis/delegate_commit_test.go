@@ -1,0 +1,142 @@
+package redis_test
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"testing"
+	"time"
+
+	"dht/events"
+	"dht/events/cutoff"
+	"dht/nodes/coordinator"
+	"dht/nodes/delegate"
+	"dht/nodes/nodetest"
+	"dht/nodes/paxos"
+	"dht/nodes/redis/redistest"
+	"dht/nodes/replica"
+	"dht/nodes/txn"
+)
+
+// The commits of NATS clients are delegated through the port that this package serves.
+
+// committer is a node's bus, as far as commits are concerned.
+type committer struct {
+	*delegate.Delegator
+	t *testing.T
+}
+
+// newCommitter returns a committer that takes the key l for contended. proposer may be nil.
+func newCommitter(t *testing.T, node *replica.Node, proposer *paxos.Proposer, s *redistest.Server) committer {
+	c := coordinator.New(coordinator.Options{Context: s.Pool.Context(), Node: node, Proposer: proposer, Peer: s.Peer})
+	c.Proposer.Contended.Add([]byte("l"))
+	return committer{&delegate.Delegator{Coordinator: c, Transactions: txn.NewManager(c), Pool: s.Pool}, t}
+}
+
+// commit returns the outcome of a message, whose lines are separated by |.
+func (c committer) commit(message string) (outcome string) {
+	commit := delegate.Commit{Message: []byte(strings.ReplaceAll(message, "|", "\n"))}
+	entries, err := events.DecodeRequestsOf(events.OpCommit, commit.Message)
+	if err != nil {
+		c.t.Error(err)
+		return ""
+	}
+
+	c.Commit(commit, entries, func(a events.Answer, err error) {
+		if err = errors.Join(err, a.Err()); err != nil {
+			outcome = string(events.CodeOf(err))
+		} else {
+			outcome = strings.TrimSpace(fmt.Sprintf("%s %s", a.Status, a.Key))
+		}
+	})
+	return outcome
+}
+
+const addToL = `{"key":"l","update":"add","value":"1"}`
+
+func TestDelegateCommit_RunsWhereItsContendedKeyIs(t *testing.T) {
+	t.Parallel()
+	for _, tt := range []struct {
+		name, message, want string
+		delegated           bool
+	}{
+		{"no contended key", `{"key":"l1","update":"set","value":"v"}`, "stored", false},
+		{"one that is not the smallest", `{"key":"a","update":"set","value":"v"}|` + addToL, "stored", true},
+		{"a failed condition", addToL + `|{"key":"m","update":"check","if":"present"}`, "unchanged m", true},
+		{"an error", addToL + `|{"key":"l0","update":"add","value":"1"}`, "not-number", true},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			c := newFreezingCluster(t)
+			android := newCommitter(t, c.Nodes["android"], c.proposers["android"], c.servers["android"])
+			c.mu.Lock()
+			c.skipped = "nobody" // records what android sends
+			c.mu.Unlock()
+
+			if got := android.commit(tt.message); got != tt.want {
+				t.Errorf("got %q, want %q", got, tt.want)
+			}
+
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			ranHere := strings.Contains(strings.Join(c.touched, ""), "l") // linux coordinates such keys
+			if ranHere == tt.delegated {
+				t.Errorf("android has sent requests for %q; want delegated = %t", c.touched, tt.delegated)
+			}
+		})
+	}
+}
+
+// The client has its reply while the coordinator is frozen. When that returns, it does not apply the commit again.
+func TestDelegateCommit_Recall(t *testing.T) {
+	t.Parallel()
+	c := newFreezingCluster(t)
+	android := newCommitter(t, c.Nodes["android"], c.proposers["android"], c.servers["android"])
+	c.mu.Lock()
+	c.frozen = true
+	c.mu.Unlock()
+
+	outcome := make(chan string)
+	go func() { outcome <- android.commit(addToL + `|{"key":"m","update":"add","value":"1"}`) }()
+	for <-c.proposed != "l" {
+	}
+	c.silence()
+	if got := <-outcome; got != "stored" {
+		t.Fatalf("got %q, want stored", got)
+	}
+
+	c.thaw()
+	_ = c.servers["linux"].Close() // waits for the transaction
+	c.connect().want("MGET l m", "*2\r\n$1\r\n1\r\n$1\r\n1\r\n")
+}
+
+// A commit that may have been executed is not repeated. When its message arrives after all, it is too late.
+func TestDelegateCommit_AfterCutoff(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	c.Nodes["linux"].Cutoffs = cutoff.NewSimulated(c.Now, func() time.Duration { return 0 }, 0)
+	linux := serveAt(t, "127.0.0.1:0", c.Nodes["linux"], redistest.Options{}).Addr().String()
+	relay, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer relay.Close()
+	mac := newCommitter(t, c.Nodes["mac"], nil, serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
+		redistest.Options{Peers: map[string]string{"linux": relay.Addr().String()}}))
+
+	outcome := make(chan string)
+	go func() { outcome <- mac.commit(addToL) }()
+	toLinux := connect(t, linux)
+	message, closed := withholdDelegation(t, relay, toLinux)
+	if got := <-outcome; got != string(events.ErrUnknown) {
+		t.Fatalf("got %q, want an unknown outcome", got)
+	}
+
+	c.Advance(time.Minute)
+	toLinux.send(string(message))
+	if err := toLinux.Conn.(*net.TCPConn).CloseWrite(); err != nil {
+		t.Fatal(err)
+	}
+	<-closed
+	connect(t, linux).want("EXISTS l", ":0\r\n")
+}

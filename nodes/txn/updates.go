@@ -1,0 +1,136 @@
+package txn
+
+import (
+	"fmt"
+	"slices"
+
+	"dht/events"
+)
+
+// Commit is the transaction of a message on dht.any.commit. It applies several updates if all their conditions hold.
+type Commit struct {
+	Txn
+	// Answer is valid once [Manager.Run] has succeeded. It names the key of a condition that does not hold.
+	Answer events.Answer
+
+	entries []events.Request
+}
+
+var errNotAtomic = events.SubcodeNotAtomic.Errorf(
+	`%w: with copies = "every-match", keys cannot change together; nothing was done`, events.ErrRefused)
+
+// NewCommit returns the transaction for entries, which it retains, or an error if they are invalid.
+func (m *Manager) NewCommit(entries []events.Request) (*Commit, error) {
+	var keys KeySet
+	for i := range entries {
+		if err := checkCommitEntry(&entries[i]); err != nil {
+			return nil, inEntry(i, err)
+		}
+		keys.Add(entries[i].Key)
+		if len(keys.Keys) <= i {
+			return nil, inEntry(i, fmt.Errorf("%w: an earlier entry has the same key", events.ErrBadRequest))
+		}
+	}
+	if !m.CanCommit(keys.Keys) { // a message never has too many keys
+		return nil, errNotAtomic
+	}
+	return newCommit(keys, entries), nil
+}
+
+func newCommit(keys KeySet, entries []events.Request) *Commit {
+	c := &Commit{KeySet: keys, entries: entries}
+
+	// A failed condition is no error of the body. It may rest on the write of another transaction in the same group,
+	// and so counts only if the group commits.
+	c.Do = func(view *View) (err error) {
+		c.Answer, err = applyCommit(view, entries)
+		return err
+	}
+	return c
+}
+
+// Clone returns a transaction with the same entries that has not run yet.
+func (c *Commit) Clone() *Commit { return newCommit(c.KeySet, c.entries) }
+
+// Writes returns the keys that c may write.
+func (c *Commit) Writes() (keys [][]byte) {
+	for i := range c.entries {
+		if c.entries[i].Update != events.UpdateCheck {
+			keys = append(keys, c.entries[i].Key)
+		}
+	}
+	return keys
+}
+
+// inEntry adds the number of entry i to an error.
+func inEntry(i int, err error) error { return fmt.Errorf("%w (entry %d)", err, i+1) }
+
+// checkCommitEntry returns an error if r is not allowed in a commit.
+func checkCommitEntry(r *events.Request) error {
+	kinds := []events.Update{events.UpdateSet, events.UpdateDelete, events.UpdateAdd, events.UpdateCheck}
+	conditions := []events.Condition{"", events.IfAbsent, events.IfPresent, events.IfVersion}
+	switch {
+	case !slices.Contains(kinds, r.Update):
+		return fmt.Errorf(`%w: "update" must be set, delete, add or check`, events.ErrBadRequest)
+	case !slices.Contains(conditions, r.If):
+		return fmt.Errorf(`%w: "if" must be absent, present or version`, events.ErrBadRequest)
+	case r.Update == events.UpdateCheck && r.If == "":
+		return fmt.Errorf(`%w: a check needs a condition in "if"`, events.ErrBadRequest)
+	case (r.If == events.IfVersion) == r.Before.IsZero():
+		return fmt.Errorf(`%w: "if":"version" and a version in "before" must be sent together`, events.ErrBadRequest)
+	}
+	return events.CheckKey(r.Key)
+}
+
+// applyCommit is the body of the transaction. It writes nothing if a condition does not hold. An error discards its
+// writes.
+func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
+	do := func(op events.Op, r events.Request) (events.Answer, error) {
+		view.Submit(op, r)
+		return view.Outcome(view.Len() - 1)
+	}
+
+	for i := range entries {
+		r := &entries[i]
+		current, err := do(events.OpGet, events.Request{Key: r.Key, Head: true})
+		if err != nil {
+			return events.Answer{}, inEntry(i, err)
+		}
+		if !conditionHolds(r, &current) {
+			return events.Answer{Status: events.StatusUnchanged, Key: r.Key}, nil
+		}
+	}
+
+	for i, r := range entries {
+		if r.Update == events.UpdateCheck {
+			continue
+		}
+
+		write := events.Request{
+			Key:     r.Key,
+			Update:  r.Update,
+			Value:   r.Value,
+			TTL:     r.TTL,
+			Expires: r.Expires,
+			Keep:    r.Keep,
+		}
+		if _, err := do(events.OpUpdate, write); err != nil {
+			return events.Answer{}, inEntry(i, err)
+		}
+	}
+	return events.Answer{Status: events.StatusStored}, nil
+}
+
+// conditionHolds reports whether the condition of r holds for its key, which was read as current.
+func conditionHolds(r *events.Request, current *events.Answer) bool {
+	found := current.Status == events.StatusFound
+	switch r.If {
+	case events.IfAbsent:
+		return !found
+	case events.IfPresent:
+		return found
+	case events.IfVersion:
+		return found && current.Version == r.Before
+	}
+	return true
+}
