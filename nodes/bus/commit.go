@@ -28,7 +28,7 @@ func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
 
 	begun := time.Now()
 	size := int64(len(m.Data) + commitOverhead)
-	entries, err := s.admitAny(op, m)
+	entries, err := s.admitAny(nil, op, m)
 	if err == nil && !s.group.commitBytes.TryAcquire(size) {
 		err = fmt.Errorf("%w: %s has too many commits in flight: try again", events.ErrBusy, s.node.Name)
 	}

@@ -46,7 +46,7 @@ func (j *Journal) get(key []byte, hash uint64) (events.Record, error) {
 //
 // It calls the function each once per key, in any order. That function must be quick, and must not call the journal. If
 // take is not nil, it is given the size of a key's value, and decides whether to load that value. If it declines, the
-// record is returned without its value.
+// record is returned without its value. Up to [events.MaxAtomicReads] records without values are read at one moment.
 func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
 	if len(keys) <= readBatch {
 		j.getSome(keys, take, each)
@@ -65,7 +65,7 @@ func (j *Journal) GetAll(keys [][]byte, take func(i, size int) bool, each func(i
 
 // readBatch is how many keys are read at a time. Their hashes and refs stay on the stack, and each has a bit in the
 // result of [Journal.getInMemory].
-const readBatch = 32
+const readBatch = events.MaxAtomicReads
 
 // getSome is GetAll for up to readBatch keys.
 func (j *Journal) getSome(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {

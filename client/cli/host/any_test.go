@@ -5,7 +5,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -81,6 +83,11 @@ func (p plainClient) request(subject, message string) string {
 	if err != nil {
 		return err.Error()
 	}
+	return p.summarize(m)
+}
+
+func (p plainClient) summarize(m *nats.Msg) string {
+	p.t.Helper()
 	answers, err := events.DecodeAnswers(m.Data)
 	if err != nil {
 		p.t.Fatal(err)
@@ -396,4 +403,86 @@ func TestBus_OneInboxForManyWrites(t *testing.T) {
 			add("1", id, "stored 8")
 		}
 	})
+}
+
+// Gets that arrive together get the same replies as lone ones, and each is counted once.
+func TestAny_BurstOfGets(t *testing.T) {
+	atOneCopyAndThree(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		p := plainClientOf(t, cluster.Nodes[0])
+		long := strings.Repeat("v", 300<<10)
+		p.want("dht.any.put", `{"key":"short","value":"v"}`, "stored")
+		p.want("dht.any.put", `{"key":"long"}`+"\n"+long, "stored")
+		p.want("dht.any.put", `{"key":"deleted","value":"v"}`, "stored")
+		p.want("dht.any.delete", `{"key":"deleted"}`, "deleted")
+
+		p.wantInBurst(map[string]string{
+			`{"key":"short"}`:                           "found v",
+			`{"key":"short","head":true}`:               "found",
+			`{"key":"short","level":"one"}`:             "found v",
+			`{"key":"long"}`:                            "found " + long,
+			`{"key":"deleted"}`:                         "absent",
+			`{"key":"none"}`:                            "absent",
+			`{"key":""}`:                                "400, bad-request",
+			`{"key":"short"}` + "\n" + `{"key":"none"}`: "found v, absent",
+		})
+
+		// The first answers do not decide the get of an expired key.
+		expired := map[string]string{}
+		for i := range 20 {
+			p.want("dht.any.put", fmt.Sprintf(`{"key":"expired/%d","value":"v","expires":1000000000000}`, i), "stored")
+			expired[fmt.Sprintf(`{"key":"expired/%d"}`, i)] = "absent"
+		}
+		c := clientOf(t, cluster)
+		before := countGets(t, c)
+		sent := p.wantInBurst(expired)
+		if got := countGets(t, c) - before; got != int64(sent) {
+			t.Errorf("%d gets were counted as %d", sent, got)
+		}
+	})
+}
+
+// wantInBurst sends each get several times without waiting, and checks the replies. It returns their number.
+func (p plainClient) wantInBurst(want map[string]string) (sent int) {
+	p.t.Helper()
+	messages := slices.Repeat(slices.Sorted(maps.Keys(want)), 10)
+	inbox := p.conn.NewInbox() + "."
+	replies, err := p.conn.SubscribeSync(inbox + "*")
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	for i, message := range messages {
+		if err := p.conn.PublishRequest("dht.any.get", fmt.Sprint(inbox, i), []byte(message)); err != nil {
+			p.t.Fatal(err)
+		}
+	}
+
+	answered := map[string]bool{}
+	for range messages {
+		m, err := replies.NextMsg(needs.Patience)
+		if err != nil {
+			p.t.Fatal(err)
+		}
+		i, _ := strconv.Atoi(strings.TrimPrefix(m.Subject, inbox))
+		if got := p.summarize(m); got != want[messages[i]] || answered[m.Subject] {
+			p.t.Errorf("%s: got %.80q, want %.80q once", messages[i], got, want[messages[i]])
+		}
+		answered[m.Subject] = true
+	}
+	return len(messages)
+}
+
+// countGets returns the number of gets in the cluster's statistics.
+func countGets(t *testing.T, c *client.Client) (n int64) {
+	t.Helper()
+	nodes, err := c.Status(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, node := range nodes {
+		for _, count := range node.Info.Load.Requests[events.OpGet] {
+			n += count
+		}
+		n -= node.Info.Load.Beside
+	}
+	return n
 }

@@ -61,12 +61,14 @@ func (m *Memory) Get(key []byte) (events.Record, error) {
 
 // GetAll is Get of several keys; see [store.Journal.GetAll].
 func (m *Memory) GetAll(keys [][]byte, take func(i, size int) bool, each func(i int, r events.Record, err error)) {
+	m.mu.RLock()
+	defer m.mu.RUnlock()
 	for i, key := range keys {
-		r, err := m.Get(key)
+		r := m.records[string(key)]
 		if take != nil && r.Known() && !take(i, len(r.Value)) {
 			r.Value = nil
 		}
-		each(i, r, err)
+		each(i, r, nil)
 	}
 }
 

@@ -6,9 +6,11 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -60,6 +62,7 @@ func Test(t *testing.T, open func(t *testing.T, now func() time.Time) Store) {
 		{"Get/NewBallot", testNewBallot},
 		{"Get/AnyBytes", testAnyBytes},
 		{"Get/All", testGetAll},
+		{"Get/AtOneMoment", testGetAtOneMoment},
 		{"Apply/InOrder", testInOrder},
 		{"Apply/VisibleWhenDone", testVisibleWhenDone},
 		{"Apply/NothingWritten", testNothingWritten},
@@ -320,6 +323,38 @@ func testTombstoneValue(t *testing.T, h *Harness) {
 	r.Value = nil
 	r.Expires = 0
 	h.Want(r)
+}
+
+// testGetAtOneMoment checks that GetAll never sees the later of two writes without the earlier one.
+func testGetAtOneMoment(t *testing.T, h *Harness) {
+	keys := make([][]byte, events.MaxAtomicReads)
+	for i := range keys {
+		keys[i] = fmt.Append(nil, "key", i)
+	}
+	last := len(keys) - 1
+
+	var isDone atomic.Bool
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() {
+		defer isDone.Store(true)
+		for range 100 {
+			_ = h.Apply(appending(h, string(keys[0]), "x"), appending(h, string(keys[last]), "x"))
+		}
+	})
+
+	for !isDone.Load() {
+		sizes := make([]int, len(keys))
+		h.Store.GetAll(keys, func(i, size int) bool {
+			sizes[i] = size
+			runtime.Gosched() // lets the writer in, if the store allows that
+			return false
+		}, func(int, events.Record, error) {})
+
+		if sizes[last] > sizes[0] {
+			t.Errorf("the last key has had %d writes, but the first only %d", sizes[last], sizes[0])
+		}
+	}
 }
 
 func testConcurrent(t *testing.T, h *Harness) {
