@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"dht/client/internal/sharedfeed"
 	"dht/events"
 	"dht/events/util/prose"
 	"dht/nodes/feed"
@@ -205,17 +206,33 @@ func (c *Client) subscribe(ctx context.Context, o WatchOptions, h feed.Handler) 
 	w.ctx, w.stop = context.WithCancelCause(ctx)
 	defer context.AfterFunc(c.ctx, func() { w.stop(errClientClosed) })()
 
-	var err error
-	if w.feed, err = c.openFeed(w.ctx, bus, o, h); err != nil {
+	sub, leave, err := c.joinFeed(w.ctx, bus, o, h)
+	if err != nil {
 		w.stop(err)
 		return nil, cmp.Or(c.checkOpen(), err)
 	}
-	if !w.spawn(c, func() { w.stop(w.supervise(c, bus)); w.feed.Close() }) {
+	w.feed = sub
+
+	if !w.spawn(c, func() { w.stop(w.supervise(c, bus)); leave() }) {
 		w.stop(errClientClosed)
-		w.feed.Close()
+		leave()
 		return nil, errClientClosed
 	}
 	return w, nil
+}
+
+// joinFeed is like [Client.openFeed], but shares the subscription if ctx allows that. h is not called after leave has
+// returned.
+func (c *Client) joinFeed(ctx context.Context, bus *busTransport, o WatchOptions,
+	h feed.Handler) (sub *natsfeed.Subscription, leave func(), err error) {
+	open := func(h feed.Handler) (*natsfeed.Subscription, error) { return c.openFeed(ctx, bus, o, h) }
+	if shared := sharedfeed.FromContext[*natsfeed.Subscription](ctx); shared != nil && o.Current {
+		keys := sharedfeed.Keys{Prefix: string(o.Prefix), Exact: len(o.Key) > 0, Values: o.Values}
+		return shared.Join(ctx, keys, h, open)
+	}
+
+	sub, err = open(h)
+	return sub, sub.Close, err
 }
 
 // openFeed returns a subscription to the change feed, if the client's user may have one.

@@ -287,6 +287,38 @@ func TestGateway_NodeDown(t *testing.T) {
 	f.want("503")
 }
 
+// Streams of the same keys share a subscription. One that joins it during an outage learns of that, and one that joins
+// later gets what has changed before.
+func TestGateway_WorkersJoinDuringOutage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("slow")
+	}
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 2, func(c *configs.Config) { c.Nodes[1].Rule = `prefix "2"` })
+	c := clientOf(t, cluster)
+	p := plainClientOf(t, cluster.Nodes[0])
+	putAll(t, c, map[string]string{"2/a": "v"})
+	first := p.follow("dht.any.follow", `{"prefix":"2/"}`)
+	first.want("put 2/a v", "current")
+
+	cluster.Nodes[1].Stop()
+	first.want("behind")
+	during := p.follow("dht.any.follow", `{"prefix":"2/"}`)
+	during.want("behind")
+
+	cluster.Nodes[1].Start()
+	first.want("current")
+	during.want("put 2/a v", "current")
+	putAll(t, c, map[string]string{"2/b": "v"})
+	after := p.follow("dht.any.follow", `{"prefix":"2/"}`)
+	after.want("put 2/a v", "put 2/b v", "current")
+
+	putAll(t, c, map[string]string{"2/c": "v"})
+	first.want("put 2/b v", "put 2/c v")
+	during.want("put 2/b v", "put 2/c v")
+	after.want("put 2/c v")
+}
+
 func TestGateway_PacesFirstValues(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow")
