@@ -49,3 +49,12 @@ const (
 	SkipKey         // go on with the next one
 	EndAtKey        // end the page before this one
 )
+
+// Filter selects the keys of a listing in hash order. The zero value selects all.
+type Filter struct {
+	// Match reports whether to list a key. It is called under a lock, and must not retain the key.
+	Match func(key []byte) bool
+	// MaxSkipped lets a page end after so many keys that do not match. It then lists one of those, because the next
+	// page begins after the last key listed.
+	MaxSkipped int
+}

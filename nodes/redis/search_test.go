@@ -48,3 +48,18 @@ func TestKeys_SearchSpansPages(t *testing.T) {
 		t.Errorf("the first page of linux has %d entries, want two matches and the last key examined", len(a))
 	}
 }
+
+// The owners filter for SCAN too, so that a page reaches far beyond its count.
+func TestScan_OwnersFilter(t *testing.T) {
+	t.Parallel()
+	s := clusterOf(t, 3)
+	v := connect(t, s.addr("mac"))
+	for i := range 100 {
+		v.want(fmt.Sprintf("SET key%d v", i), "+OK\r\n")
+	}
+	v.want("MSET a/x 1 l/X 1", "+OK\r\n")
+	v.want("HSET m/x f 1", ":1\r\n")
+
+	v.want("SCAN 0 MATCH *x* TYPE string", "*2\r\n$1\r\n0\r\n*1\r\n$3\r\na/x\r\n")
+	v.want("SCAN 0 MATCH *x* TYPE hash", "*2\r\n$1\r\n0\r\n*1\r\n$3\r\nm/x\r\n")
+}

@@ -26,15 +26,16 @@ func (j *Journal) Search(prefix, after []byte, limit int, choose func(key []byte
 	return keys, more, err
 }
 
-// ListByHash returns the live keys that begin with prefix, ordered by their places and starting at the place from. The
-// place of a key is its hash, [events.ScanPlace]. The result exceeds limit only to keep the keys of one place together.
-// more reports whether others may follow.
+// ListByHash returns the live keys that begin with prefix and pass filter, ordered by their places and starting at the
+// place from. The place of a key is its hash, [events.ScanPlace]. The result exceeds limit only to keep the keys of one
+// place together. more reports whether others may follow.
 //
 // As with [Journal.List], damage may hide some keys. Otherwise a listing of several pages finds every key that exists
 // from its first call to its last, whatever else changes.
-func (j *Journal) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
+func (j *Journal) ListByHash(prefix []byte, from uint32, limit int, filter events.Filter) (
+	keys []events.KeyInfo, more bool, err error) {
 	j.expire()
-	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Visible: j.certain}
+	page := index.HashPage{Prefix: prefix, From: from, Limit: limit, Filter: filter, Visible: j.certain}
 
 	// If few keys have the prefix, it is cheaper to read them all in key order. Otherwise read a stretch of the index's
 	// hash table, which is ordered by place; see [index.HashPage].

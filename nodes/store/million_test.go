@@ -107,7 +107,7 @@ func BenchmarkListByHash(b *testing.B) {
 			j := open(b, b.TempDir(), store.Options{})
 			fillKeys(b, j, keys)
 			for from := uint32(1); b.Loop(); {
-				page, more, err := j.ListByHash(nil, from, 10)
+				page, more, err := j.ListByHash(nil, from, 10, events.Filter{})
 				if from = 1; err != nil {
 					b.Fatal(err)
 				} else if more {

@@ -21,6 +21,7 @@ type HashPage struct {
 	Prefix []byte
 	From   uint32 // the lowest place that is still wanted; Step advances it
 	Limit  int
+	Filter events.Filter
 
 	// Visible reports whether the record at a position in the log may be listed. A [segment.Place] is such a position,
 	// and has nothing to do with the place of a key.
@@ -31,6 +32,9 @@ type HashPage struct {
 	keys  []placed
 	upTo  uint32 // if it is not 0, later keys are not needed
 	width int    // entries in the next window of the table
+
+	skipped int  // keys that the filter has rejected
+	isCut   bool // the page ends with the current window, because of Filter.MaxSkipped
 }
 
 type placed struct {
@@ -64,6 +68,7 @@ func (h *HashPage) StepByKey(x *Index, after []byte) Page {
 		if !bytes.HasPrefix(e.key(), h.Prefix) {
 			return false
 		}
+		h.skipped = 0 // in this order, a page cannot end early
 		h.examine(x, r, cmp.Or(h.upTo, math.MaxUint32))
 		// Bound the memory: keys after the first Limit+1 cannot be on the page. Let about twice as many collect before
 		// dropping them, so that sorting is rare.
@@ -89,7 +94,7 @@ func (h *HashPage) Step(x *Index) (more bool) {
 		h.examine(x, r, last)
 	}
 	h.From = last + 1
-	return last < math.MaxUint32 && len(h.keys) <= h.Limit
+	return last < math.MaxUint32 && len(h.keys) <= h.Limit && !h.isCut
 }
 
 // examine adds an entry if it belongs to the page, and its place is at most last.
@@ -99,9 +104,18 @@ func (h *HashPage) examine(x *Index, r Ref, last uint32) {
 	if !e.has(flagListed) || !bytes.HasPrefix(e.key(), h.Prefix) {
 		return
 	}
+
+	matches := h.Filter.Match == nil || h.Filter.Match(e.key())
+	endsPage := !matches && !h.isCut && h.skipped >= h.Filter.MaxSkipped
+	if !matches && !endsPage {
+		h.skipped++
+		return
+	}
+
 	hash := events.ScanPlace(e.key())
 	if h.From <= hash && hash <= last && h.Visible(e.place()) {
 		h.keys = append(h.keys, placed{hash, x.info(r, e)})
+		h.isCut = h.isCut || endsPage
 	}
 }
 
@@ -125,5 +139,5 @@ func (h *HashPage) Keys() (keys []events.KeyInfo, more bool) {
 	keys, more = events.CutScan(keys, h.Limit)
 	// Step stops once it has more than Limit keys. If the surplus shares the last place, CutScan cuts nothing, but the
 	// rest of the table is still unread.
-	return keys, more || len(keys) > h.Limit
+	return keys, more || len(keys) > h.Limit || h.isCut
 }

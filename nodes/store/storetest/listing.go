@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -225,6 +226,57 @@ func testSearch(t *testing.T, h *Harness) {
 	}
 }
 
+// testListByHashFiltered checks that no match is lost between two pages, wherever they end.
+func testListByHashFiltered(t *testing.T, h *Harness) {
+	var records []events.Record
+	var want []string
+	for i := range 3000 {
+		key := fmt.Sprintf("%c/%04d", "abbbbbbbbb"[i%10], i)
+		records = append(records, events.Record{Key: []byte(key), Value: []byte("v")})
+		if strings.Contains(key, "70") {
+			want = append(want, key)
+		}
+	}
+	h.writeAll(records)
+	slices.Sort(want)
+	matches := func(key []byte) bool { return bytes.Contains(key, []byte("70")) }
+
+	for _, c := range []struct {
+		prefix            string
+		limit, maxSkipped int
+	}{{"", 1, 1}, {"", 3, 50}, {"", 1000, 500}, {"", 1000, 5000}, {"a/", 100, 1}, {"b/", 2, 100}} {
+		var got []string
+		for from, more := uint32(1), true; more; {
+			var page []events.KeyInfo
+			var err error
+			filter := events.Filter{Match: matches, MaxSkipped: c.maxSkipped}
+			page, more, err = h.Store.ListByHash([]byte(c.prefix), from, c.limit, filter)
+			if err != nil || more && len(page) == 0 {
+				t.Fatalf("%+v: %d keys, more %v, %v", c, len(page), more, err)
+			}
+
+			others := 0
+			for _, k := range page {
+				from = events.ScanPlace(k.Key) + 1
+				if matches(k.Key) {
+					got = append(got, string(k.Key))
+				} else {
+					others++
+				}
+			}
+			if others > 1 {
+				t.Fatalf("%+v: a page has %d keys that do not match", c, others)
+			}
+		}
+
+		slices.Sort(got)
+		lacksPrefix := func(key string) bool { return !strings.HasPrefix(key, c.prefix) }
+		if want := slices.DeleteFunc(slices.Clone(want), lacksPrefix); !slices.Equal(got, want) {
+			t.Errorf("%+v: got %q, want %q", c, got, want)
+		}
+	}
+}
+
 // testListByHash checks that ListByHash returns each unchanged key once, despite writes between pages.
 func testListByHash(t *testing.T, h *Harness) {
 	const keys = 3000
@@ -246,7 +298,7 @@ func testListByHash(t *testing.T, h *Harness) {
 	from := uint32(1)
 	seen := map[string]bool{}
 	for page := 0; ; page++ {
-		some, more, err := h.Store.ListByHash([]byte("user:"), from, 100)
+		some, more, err := h.Store.ListByHash([]byte("user:"), from, 100, events.Filter{})
 		short := more && len(some) < 100
 		// A page may exceed its limit of 100 to keep the keys of one hash together. Allow for a few such keys.
 		if err != nil || short || len(some) > 105 {

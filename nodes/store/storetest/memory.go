@@ -218,9 +218,12 @@ func (m *Memory) Search(prefix, after []byte, limit int, choose func(key []byte)
 }
 
 // ListByHash returns live keys; see [store.Journal.ListByHash].
-func (m *Memory) ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error) {
+func (m *Memory) ListByHash(prefix []byte, from uint32, limit int, filter events.Filter) (
+	keys []events.KeyInfo, more bool, err error) {
 	all, _, err := m.List(prefix, nil, math.MaxInt)
-	keys = slices.DeleteFunc(all, func(k events.KeyInfo) bool { return events.ScanPlace(k.Key) < from })
+	keys = slices.DeleteFunc(all, func(k events.KeyInfo) bool {
+		return events.ScanPlace(k.Key) < from || filter.Match != nil && !filter.Match(k.Key)
+	})
 	slices.SortStableFunc(keys, func(a, b events.KeyInfo) int { // List has sorted them by key
 		return cmp.Compare(events.ScanPlace(a.Key), events.ScanPlace(b.Key))
 	})

@@ -25,7 +25,8 @@ type Store interface {
 	List(prefix, after []byte, limit int) (keys []events.KeyInfo, more bool, err error)
 	Search(prefix, after []byte, limit int, choose func(key []byte) events.Choice) (
 		keys []events.KeyInfo, more bool, err error)
-	ListByHash(prefix []byte, from uint32, limit int) (keys []events.KeyInfo, more bool, err error)
+	ListByHash(prefix []byte, from uint32, limit int, filter events.Filter) (
+		keys []events.KeyInfo, more bool, err error)
 	Stats() events.StoreStats
 	Newest() events.Version
 	Scan(after []byte, limit int) (records []events.Record, more bool, err error)
@@ -77,6 +78,7 @@ func Test(t *testing.T, open func(t *testing.T, now func() time.Time) Store) {
 		{"Scan/Pages", testScanPages},
 		{"Search", testSearch},
 		{"ListByHash", testListByHash},
+		{"ListByHash/Filtered", testListByHashFiltered},
 		{"Stats/Expiry", testStatsExpiry},
 		{"Stats/ManyOverwrites", testStatsOverwrites},
 		{"Newest", testNewest},
