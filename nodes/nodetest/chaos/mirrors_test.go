@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"os"
@@ -27,8 +28,9 @@ const (
 	convergesWithin = 10 * time.Second // after the last fault
 )
 
-// TestMirrors keeps a mirror at each node while nodes are killed, paused and cut off and the rules change. Each round
-// has its own seed. DHT_ROUNDS sets their number, which is spread over several clusters.
+// TestMirrors keeps a mirror and two followers at each node while nodes are killed, paused and cut off and the rules
+// change. Each round has its own seed.
+// DHT_ROUNDS sets their number, which is spread over several clusters.
 func TestMirrors(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -75,11 +77,20 @@ func testMirrorsDuringUpgrade(t *testing.T, old string) {
 // mirrors is a cluster with a mirror and a writer at each node.
 type mirrors struct {
 	*cluster
-	all     [nodes]*client.Mirror
+	all     map[string]keyCopy // by its description
+	joiners []*follower        // each replaces its stream during a fault, and so joins the feed of another
 	writers [nodes]*client.Client
 
 	mu     sync.Mutex
 	writes [mirrorKeys][]write // the value of a put is its index
+}
+
+// keyCopy is a [client.Mirror] or a [follower].
+type keyCopy interface {
+	Current() bool
+	Err() error
+	Get(key []byte) ([]byte, bool)
+	All() iter.Seq2[[]byte, []byte]
 }
 
 type write struct {
@@ -90,17 +101,21 @@ type write struct {
 func mirrorKey(i int) []byte { return fmt.Append(nil, "m/", i) }
 
 func newMirrors(c *cluster) *mirrors {
-	m := &mirrors{cluster: c}
+	m := &mirrors{cluster: c, all: map[string]keyCopy{}}
 	for i := range nodes {
 		m.writers[i] = c.client(i)
 		var err error
 		watcher := c.client(i)
 		if !eventually(c.t, startTimeout, func(context.Context) bool {
-			m.all[i], err = watcher.Mirror(c.t.Context(), []byte("m/"))
+			m.all["the mirror at "+name(i)], err = watcher.Mirror(c.t.Context(), []byte("m/"))
 			return err == nil
 		}) {
 			c.t.Fatal(err)
 		}
+
+		m.joiners = append(m.joiners, c.newFollower(i, "m/"))
+		m.all["the first follower at "+name(i)] = c.newFollower(i, "m/")
+		m.all["the second follower at "+name(i)] = m.joiners[i]
 	}
 	return m
 }
@@ -118,6 +133,9 @@ func (m *mirrors) round(name string, fault func() (what string)) {
 	})
 	for i := range nodes {
 		running.Go(func() { m.write(writing, i) })
+	}
+	for _, joiner := range m.joiners {
+		running.Go(func() { joiner.restart.Store(pause(writing, rand.N(5*time.Second))) })
 	}
 	what := fault()
 	healed := time.Now()
@@ -159,14 +177,14 @@ func (m *mirrors) write(ctx context.Context, writer int) {
 func (m *mirrors) checkClaims(round string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for i, mirror := range m.all {
+	for who, mirror := range m.all {
 		due := time.Now().Add(-mayBeWrongFor)
 		if !mirror.Current() {
 			continue
 		}
 		for key, writes := range m.writes {
 			if value, ok := mirror.Get(mirrorKey(key)); !isPlausible(writes, due, string(value), ok) {
-				m.t.Errorf("%s: the mirror at %s claims to be current, and has %s = %q, %v after %+v", round, name(i),
+				m.t.Errorf("%s: %s claims to be current, and has %s = %q, %v after %+v", round, who,
 					mirrorKey(key), value, ok, writes)
 				return false
 			}
@@ -196,9 +214,9 @@ func isUnacknowledged(writes []write, value string) bool {
 
 // difference describes a mirror that is not current or differs from the table, if there is one.
 func (m *mirrors) difference() string {
-	for i, mirror := range m.all {
+	for who, mirror := range m.all {
 		if !mirror.Current() {
-			return fmt.Sprintf("the mirror at %s is not current (%v)", name(i), mirror.Err())
+			return fmt.Sprintf("%s is not current (%v)", who, mirror.Err())
 		}
 	}
 	keys, table := make([][]byte, mirrorKeys), map[string]string{}
@@ -212,13 +230,13 @@ func (m *mirrors) difference() string {
 			return r.Err.Error()
 		}
 	}
-	for i, mirror := range m.all {
+	for who, mirror := range m.all {
 		got := map[string]string{}
 		for key, value := range mirror.All() {
 			got[string(key)] = string(value)
 		}
 		if !maps.Equal(got, table) {
-			return fmt.Sprintf("the mirror at %s has\n%v\nand the table\n%v", name(i), got, table)
+			return fmt.Sprintf("%s has\n%v\nand the table\n%v", who, got, table)
 		}
 	}
 	return ""
