@@ -139,6 +139,18 @@ func (a *attempt) fillAccept(r *events.Request, last *Request) {
 	r.Author = a.author
 }
 
+// recordExpiry makes a the write-back of an expired value's tombstone, under ballot b. The gets among requests name that
+// tombstone, as a later get will. A transaction that reads the key twice would otherwise find it changed.
+func (a *attempt) recordExpiry(requests []*Request, b events.Version) {
+	a.cause = events.CauseExpiry
+	for i, q := range requests {
+		if q.op == events.OpGet && a.answers[i].Status == events.StatusDeleted {
+			a.answers[i].Version = b
+			a.answers[i].Ballot = events.Version{}
+		}
+	}
+}
+
 // stamp gives the record version v, and updates the answers that name its former version.
 func (a *attempt) stamp(v events.Version) {
 	last := a.record.Version

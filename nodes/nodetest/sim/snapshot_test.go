@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/txn"
@@ -144,5 +145,24 @@ func TestScenario_SnapshotOfOwnersThatDisagree(t *testing.T) {
 
 	if got := s.readSnapshot(t, "n3", s.key, s.other); !slices.Equal(got, []string{"new", "new"}) {
 		t.Errorf("got %q, want both new values", got)
+	}
+}
+
+// The first read of an expired key writes its tombstone. The second read must not take that for a change.
+func TestScenario_SnapshotOfExpiredKey(t *testing.T) {
+	s := newScenario(t, 3, 3)
+	s.plantExpired(time.Minute)
+	holds := 0
+	tombstones := s.countPackets(func(p *packet) bool {
+		if p.Reserve {
+			holds++
+		}
+		return p.op == events.OpAccept && p.Cause == events.CauseExpiry
+	})
+
+	values := s.readSnapshot(t, "n3", s.key, s.other)
+	if !slices.Equal(values, []string{"", ""}) || holds > 0 || *tombstones != 2 {
+		t.Errorf("got %q after %d holds and %d tombstones; want no hold, and one for each other owner",
+			values, holds, *tombstones)
 	}
 }
