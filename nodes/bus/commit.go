@@ -2,6 +2,7 @@ package bus
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"time"
 
@@ -39,6 +40,8 @@ func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
 
 	s.group.commits.Go(func() {
 		defer s.group.commitBytes.Release(size)
+		growStack()
+
 		commit := delegate.Commit{
 			Tenant:  s.Subjects.UserOf(m.Subject),
 			Author:  entries[0].Author,
@@ -51,8 +54,19 @@ func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
 			}
 			answer.Node = s.node.Name
 
-			s.publisher.Observe(op, entries, slices.Repeat([]events.Answer{answer}, len(entries)), time.Since(begun))
+			if s.publisher.watch.on.Load() {
+				s.publisher.Observe(op, entries, slices.Repeat([]events.Answer{answer}, len(entries)), time.Since(begun))
+			}
 			s.respondAny(op, m, []events.Answer{answer}, begun)
 		})
 	})
+}
+
+// growStack grows the caller's stack to what a commit needs. That is cheap while the stack is shallow. The runtime
+// would otherwise copy a deep one several times.
+//
+//go:noinline
+func growStack() {
+	var frame [16 << 10]byte
+	runtime.KeepAlive(&frame)
 }

@@ -86,8 +86,9 @@ func checkCommitEntry(r *events.Request) error {
 // writes.
 func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
 	do := func(op events.Op, r events.Request) (events.Answer, error) {
+		view.Reset()
 		view.Submit(op, r)
-		return view.Outcome(view.Len() - 1)
+		return view.Outcome(0)
 	}
 
 	for i := range entries {
