@@ -3,6 +3,7 @@ package coordinator_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -50,7 +51,7 @@ type commit struct {
 
 func (n *network) begin(changes []coordinator.Change, level events.Level) commit {
 	c := commit{t: n.t, replies: make(chan error, 2), released: make(chan struct{})}
-	n.android().Commit(changes, level, func(err error) { c.replies <- err }, func() { close(c.released) })
+	n.android().Commit(slices.Clone(changes), level, func(err error) { c.replies <- err }, func() { close(c.released) })
 	return c
 }
 

@@ -303,6 +303,10 @@ func TestGateway_WorkersJoinDuringOutage(t *testing.T) {
 
 	cluster.Nodes[1].Stop()
 	first.want("behind")
+	needs.Eventually(t, func() error { // see TestGateway_NodeDown
+		_, err := p.conn.Request("dht.any.get", []byte(`{"key":"1"}`), needs.Patience)
+		return err
+	})
 	during := p.follow("dht.any.follow", `{"prefix":"2/"}`)
 	during.want("behind")
 

@@ -115,13 +115,11 @@ func TestScenario_SnapshotMeetsLocalWrite(t *testing.T) {
 	s.plantValue(s.key, "old", "n1", "n2", "n3")
 	s.plantValue(s.other, "old", "n1", "n2", "n3")
 	unfinished := s.plantValue(s.other, "new", "n3")
-	s.network.tap = func(l link, op events.Op, _, _ []byte) {
-		if op == events.OpGet && l == (link{"n3", "n1"}) {
-			s.network.tap = nil
-			s.plantValue(s.key, "new", "n3", "n2")
-			s.plantRecord(unfinished, "n1")
-		}
-	}
+	s.machine("n1").suspend(10 * time.Millisecond)
+	s.after(5*time.Millisecond, func() {
+		s.plantValue(s.key, "new", "n3", "n2")
+		s.plantRecord(unfinished, "n1")
+	})
 
 	if got := s.readSnapshot(t, "n3", s.key, s.other); !slices.Equal(got, []string{"new", "new"}) {
 		t.Errorf("got %q, want both new values", got)
