@@ -298,20 +298,19 @@ func TestGateway_WorkersJoinDuringOutage(t *testing.T) {
 	c := clientOf(t, cluster)
 	p := plainClientOf(t, cluster.Nodes[0])
 	putAll(t, c, map[string]string{"2/a": "v"})
-	first := p.follow("dht.any.follow", `{"prefix":"2/"}`)
-	first.want("put 2/a v", "current")
 
 	cluster.Nodes[1].Stop()
-	first.want("behind")
 	needs.Eventually(t, func() error { // see TestGateway_NodeDown
 		_, err := p.conn.Request("dht.any.get", []byte(`{"key":"1"}`), needs.Patience)
 		return err
 	})
+	first := p.follow("dht.any.follow", `{"prefix":"2/"}`)
+	first.want("behind")
 	during := p.follow("dht.any.follow", `{"prefix":"2/"}`)
 	during.want("behind")
 
 	cluster.Nodes[1].Start()
-	first.want("current")
+	first.want("put 2/a v", "current")
 	during.want("put 2/a v", "current")
 	putAll(t, c, map[string]string{"2/b": "v"})
 	after := p.follow("dht.any.follow", `{"prefix":"2/"}`)
