@@ -39,13 +39,13 @@ func (d *Delegator) Commit(c Commit, entries []events.Request, reply func(events
 	}
 
 	if d.Pool != nil && len(d.Contended(t.Keys)) == 0 {
-		tentative := t.Clone()
-		tentative.Tentative = true
-		defer tentative.Wait()
-		if err := d.run(c.Terms, tentative); !errors.Is(err, txn.ErrContended) {
-			reply(tentative.Answer, err)
+		t.Tentative = true
+		defer t.Wait()
+		if err := d.run(c.Terms, t); !errors.Is(err, txn.ErrContended) {
+			reply(t.Answer, err)
 			return
 		}
+		t = t.Clone()
 	}
 
 	if answer, done, err := d.sendCommit(c, t); done {

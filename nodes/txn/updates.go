@@ -21,7 +21,7 @@ var errNotAtomic = events.SubcodeNotAtomic.Errorf(
 
 // NewCommit returns the transaction for entries, which it retains, or an error if they are invalid.
 func (m *Manager) NewCommit(entries []events.Request) (*Commit, error) {
-	var keys KeySet
+	keys := KeySet{Keys: make([][]byte, 0, len(entries))}
 	for i := range entries {
 		if err := checkCommitEntry(&entries[i]); err != nil {
 			return nil, inEntry(i, err)
