@@ -21,7 +21,7 @@ const (
 	// minGCInterval apart. Without that, large values would use up minGarbage in a few milliseconds, and gets of such
 	// values would spend a fifth of their CPU time in the collector.
 	maxBusyHeap   = 64 << 20
-	minGCInterval = 100 * time.Millisecond
+	minGCInterval = 250 * time.Millisecond
 	// minHeap is the heap size to which Go applies the GC percentage when the live heap is smaller.
 	minHeap = 4 << 20
 )
