@@ -2,6 +2,7 @@ package paxos
 
 import (
 	"slices"
+	"strconv"
 	"testing"
 	"time"
 
@@ -48,5 +49,37 @@ func TestCanCombine_KeepsCommandsApart(t *testing.T) {
 	command := &Request{Request: events.Request{Author: events.NewCommand("dht delete", time.Now())}}
 	if other := (&Request{}); canCombine(command, other) || canCombine(other, command) {
 		t.Error("the write of a command is combined with that of another author")
+	}
+}
+
+// A register that is in use must stay its key's only one, or two proposals for the key could run at once.
+func TestRelease_EvictsOnlyUnusedRegisters(t *testing.T) {
+	pr := &Proposer{registers: map[string]*register{}}
+	use := func(key string) (reg *register, release func(keep bool)) {
+		q := &Request{Request: events.Request{Key: []byte(key)}}
+		reg, err := pr.register(q)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return reg, func(keep bool) { pr.release(reg, []*Request{q}, keep) }
+	}
+
+	// The first register of the key is kept, and then dropped, as after a transaction's lock and its release.
+	first, release := use("k")
+	release(true)
+	_, release = use("k")
+	first.keep = false
+	release(false)
+	if len(pr.registers) > 0 {
+		t.Fatal("a register that knows nothing is kept")
+	}
+
+	inUse, _ := use("k")
+	for i := range maxUnused + 1 {
+		_, release := use(strconv.Itoa(i))
+		release(true)
+	}
+	if pr.registers["k"] != inUse || pr.registers["0"] != nil || len(pr.registers) != maxUnused+1 {
+		t.Errorf("there are %d registers; want the one in use, and the last %d others", len(pr.registers), maxUnused)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -36,7 +37,7 @@ func newCommitter(t *testing.T, node *replica.Node, proposer *paxos.Proposer, s 
 
 // commit returns the outcome of a message, whose lines are separated by |.
 func (c committer) commit(message string) (outcome string) {
-	commit := delegate.Commit{Message: []byte(strings.ReplaceAll(message, "|", "\n"))}
+	commit := delegate.Commit{Author: committersAuthor, Message: []byte(strings.ReplaceAll(message, "|", "\n"))}
 	entries, err := events.DecodeRequestsOf(events.OpCommit, commit.Message)
 	if err != nil {
 		c.t.Error(err)
@@ -53,7 +54,10 @@ func (c committer) commit(message string) (outcome string) {
 	return outcome
 }
 
-const addToL = `{"key":"l","update":"add","value":"1"}`
+const (
+	addToL           = `{"key":"l","update":"add","value":"1"}`
+	committersAuthor = "shop:order-7"
+)
 
 func TestDelegateCommit_RunsWhereItsContendedKeyIs(t *testing.T) {
 	t.Parallel()
@@ -83,7 +87,85 @@ func TestDelegateCommit_RunsWhereItsContendedKeyIs(t *testing.T) {
 			if ranHere == tt.delegated {
 				t.Errorf("android has sent requests for %q; want delegated = %t", c.touched, tt.delegated)
 			}
+			if tt.want == "stored" && !slices.Contains(c.authors, committersAuthor) {
+				t.Errorf("the writes have the authors %q, want %q", c.authors, committersAuthor)
+			}
 		})
+	}
+}
+
+// A commit that loses a race on this node goes to the key's coordinator, instead of racing again.
+func TestDelegateCommit_AfterConflict(t *testing.T) {
+	t.Parallel()
+	c := newFreezingCluster(t)
+	android := newCommitter(t, c.Nodes["android"], c.proposers["android"], c.servers["android"])
+	c.mu.Lock()
+	c.skipped = "android" // its copy stays outdated
+	c.mu.Unlock()
+	connect(t, c.servers["linux"].Addr().String()).want("SET l1 5", "+OK\r\n")
+	c.proposers["linux"].Contended.Add([]byte("m1"))
+
+	const message = `{"key":"l1","update":"add","value":"1"}|{"key":"m1","update":"check","if":"absent"}`
+	if got := android.commit(message); got != "stored" {
+		t.Errorf("got %q, want stored", got)
+	}
+	if !c.proposers["android"].Contended.Has([]byte("m1")) {
+		t.Error("android has not learned of a contended key from the coordinator's reply")
+	}
+	connect(t, c.servers["linux"].Addr().String()).want("GET l1", "$1\r\n6\r\n")
+}
+
+// A coordinator that does not answer may write until the cutoff, so the client must not learn of the timeout before.
+func TestDelegateCommit_TimeoutOutlastsCutoff(t *testing.T) {
+	t.Parallel()
+	c := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	info, err := events.EncodeInfo(c.Nodes["linux"].Info())
+	if err != nil {
+		t.Fatal(err)
+	}
+	silent := fakePeer(t, info, func(_ net.Conn, done <-chan struct{}) { <-done })
+	s := serveAt(t, "127.0.0.1:0", c.Nodes["mac"],
+		redistest.Options{Peers: map[string]string{"linux": silent}, Timeout: time.Second})
+
+	var waited time.Duration
+	mac := &delegate.Delegator{Pool: s.Pool, Coordinator: coordinator.New(coordinator.Options{
+		Context: s.Pool.Context(),
+		Node:    c.Nodes["mac"],
+		Peer:    s.Peer,
+		Timeout: time.Minute,
+		Await:   func(_ <-chan struct{}, atMost time.Duration) { waited += atMost },
+	})}
+	_, err = mac.Send("linux", delegate.Transaction{
+		Encode: func(delegate.Terms) ([]byte, error) { return []byte("{}"), nil },
+	})
+	if waited < time.Second || waited > time.Minute {
+		t.Errorf("got %v after waiting %v for the cutoff, want most of a minute", err, waited)
+	}
+}
+
+func TestMaySucceedElsewhere(t *testing.T) {
+	for err, want := range map[error]bool{
+		events.ErrLate:         true,
+		events.ErrOwnerOffline: true,
+		events.ErrBusy:         false,
+		errors.Join(events.ErrUnknown, events.ErrOwnerOffline): false,
+	} {
+		if got := delegate.MaySucceedElsewhere(err); got != want {
+			t.Errorf("%v: got %t", err, got)
+		}
+	}
+}
+
+// A commit whose cutoff has passed is handed back, so that the client's node can still execute it.
+func TestServeCommit_HandsBack(t *testing.T) {
+	t.Parallel()
+	c := newFreezingCluster(t)
+	linux := newCommitter(t, c.Nodes["linux"], c.proposers["linux"], c.servers["linux"])
+
+	passed := c.Nodes["linux"].Cutoffs.Now().Add(-time.Millisecond)
+	reply, err := linux.ServeCommit(delegate.Commit{Cutoff: passed, Message: []byte(addToL)})
+	if !errors.Is(err, events.ErrLate) {
+		t.Errorf("got %s, %v; want ErrLate", reply, err)
 	}
 }
 

@@ -32,7 +32,8 @@ type freezingCluster struct {
 	silent  bool       // so are those to it
 	skipped string     // the messages to this node are held too
 	held    []func()
-	touched []string // the keys of the messages that android has sent meanwhile
+	touched []string        // the keys of the messages that android has sent meanwhile
+	authors []events.Author // of all requests
 
 	onAccepted func(answer func()) // if set, it delivers the answers to the accepts of android
 }
@@ -80,6 +81,7 @@ func (p freezingPeer) Send(op events.Op, reqs []events.Request, done func([]even
 		p.held = append(p.held, deliver)
 	}
 	for _, r := range reqs {
+		p.authors = append(p.authors, r.Author)
 		if p.frozen && p.from == "linux" {
 			p.proposed <- string(r.Key)
 		}

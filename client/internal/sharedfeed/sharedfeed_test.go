@@ -74,7 +74,13 @@ func TestJoin_SharesUntilTheLastLeaves(t *testing.T) {
 		t.Error("the subscription was closed while it had a watch")
 	}
 
+	third := new(watch).join(t.Context(), &s, "a/", open)
+	if third.sub != first.sub {
+		t.Error("the subscription cannot be joined after its first watch has left")
+	}
+
 	second.leave()
+	third.leave()
 	if next := new(watch).join(t.Context(), &s, "a/", open); !first.sub.isClosed || next.sub == first.sub {
 		t.Error("the subscription has outlived its last watch")
 	}
@@ -139,7 +145,10 @@ func TestJoin_WhileAnotherOpens(t *testing.T) {
 			proceed := make(chan struct{})
 			go first.join(ctx, &s, "", func(h feed.Handler) (*subscription, error) {
 				<-proceed
-				return &subscription{Handler: h}, tt.result
+				if tt.result != nil {
+					return nil, tt.result
+				}
+				return open(h)
 			})
 			synctest.Wait()
 			go second.join(t.Context(), &s, "", open)
@@ -153,6 +162,9 @@ func TestJoin_WhileAnotherOpens(t *testing.T) {
 
 			if !errors.Is(second.err, tt.want) || tt.result == nil && second.sub != first.sub {
 				t.Errorf("%s: the second watch has got %p, %v; the first %p", tt.name, second.sub, second.err, first.sub)
+			}
+			if tt.want != nil && len(s.feeds) > 0 {
+				t.Errorf("%s: the subscription is still listed", tt.name)
 			}
 		})
 	}

@@ -44,6 +44,43 @@ func TestScenario_ReceiverProposes(t *testing.T) {
 	}
 }
 
+// A guest's write counts in the statistics, like one that the node coordinates.
+func TestScenario_ReceiverCountsItsWrite(t *testing.T) {
+	s := newGuestCounter(t)
+	s.hearFromCoordinator()
+	stored := func() int64 {
+		return s.machine("n3").process.node.Info().Load.Requests[events.OpUpdate][events.StatusStored]
+	}
+	before := stored()
+
+	s.receive(s.key, 0)
+	s.run(s.now + 100*time.Millisecond)
+	if got := stored() - before; got != 1 {
+		t.Errorf("the write was counted %d times", got)
+	}
+}
+
+// Only the coordinator ends a transaction's hold, recognizes a resend, or runs a rename.
+func TestScenario_ReceiverForwardsSomeWrites(t *testing.T) {
+	for name, r := range map[string]events.Request{
+		"rename":     {Update: events.UpdateRename, Other: []byte("target")},
+		"raw":        {Update: events.UpdateSet, Raw: true},
+		"with an ID": {Update: events.UpdateSet, ID: []byte("1")},
+	} {
+		s := newGuestCounter(t)
+		s.hearFromCoordinator()
+		proposed := s.countPackets(func(p *packet) bool { return p.from == "n3" && p.Guest })
+
+		r.Key = s.key
+		outcome := errEnded
+		s.machine("n3").process.gateway.shared.Do(events.OpUpdate, r, 0, func(_ events.Answer, err error) { outcome = err })
+		s.run(s.now + 100*time.Millisecond)
+		if outcome != nil || *proposed > 0 {
+			t.Errorf("%s: got %v after %d requests as a guest", name, outcome, *proposed)
+		}
+	}
+}
+
 // A node that has not heard from the coordinator lately may have been cut off. It forwards the write, after a ping.
 func TestScenario_ReceiverPingsFirst(t *testing.T) {
 	s := newGuestCounter(t)
