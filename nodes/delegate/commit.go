@@ -84,7 +84,7 @@ func (d *Delegator) sendCommit(c Commit, t *txn.Commit) (answer events.Answer, d
 		Size:         len(c.Message),
 		IsReadOnly:   len(t.Writes()) == 0,
 		IsRecallable: true,
-		Writes:       t.Writes(),
+		Witnesses:    d.witnesses(t),
 		Encode:       func(terms Terms) ([]byte, error) { return json.Marshal(Commit{terms, c.Message}) },
 		IsUnknown: func(reply []byte) bool {
 			answer, _, _ := decodeCommitReply(reply)
@@ -101,6 +101,17 @@ func (d *Delegator) sendCommit(c Commit, t *txn.Commit) (answer events.Answer, d
 	}
 	d.NoteContended(contended)
 	return answer, true, nil
+}
+
+// witnesses returns the keys by which a recall can tell that t has had no effect. A contended key is of little use,
+// because other clients change it. So one other key is preferred, if t cannot commit without writing that.
+func (d *Delegator) witnesses(t *txn.Commit) [][]byte {
+	for _, key := range t.Sets() {
+		if !d.Coordinator.Proposer.Contended.Has(key) {
+			return [][]byte{key}
+		}
+	}
+	return t.Writes()
 }
 
 func decodeCommitReply(message []byte) (answer events.Answer, contended [][]byte, err error) {

@@ -6,6 +6,7 @@ import (
 	"dht/events"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
+	"dht/nodes/peers"
 	"dht/nodes/txn"
 )
 
@@ -14,7 +15,8 @@ import (
 // Commits of different users must not share a group, whose errors may name a key.
 func TestRun_KeepsTheTenant(t *testing.T) {
 	node := nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"]
-	c := coordinator.New(coordinator.Options{Context: t.Context(), Node: node})
+	noPeer := func(string) peers.Peer { return nil } // linux owns the key
+	c := coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Peer: noPeer})
 	d := &Delegator{Coordinator: c, Transactions: txn.NewManager(c)}
 	commit, err := d.Transactions.NewCommit([]events.Request{{Key: []byte("l"), Update: events.UpdateSet}})
 	if err != nil {

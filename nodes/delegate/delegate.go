@@ -42,9 +42,9 @@ type Transaction struct {
 	Size       int // of its keys and values
 	IsReadOnly bool
 
-	// IsRecallable promises that it writes no other keys than Writes, and those in one commit.
+	// IsRecallable promises that it has one commit, which gives one of Witnesses a new version if it has any effect.
 	IsRecallable bool
-	Writes       [][]byte
+	Witnesses    [][]byte
 
 	// Encode returns the message for the given terms. It may be called several times.
 	Encode func(Terms) ([]byte, error)
@@ -58,11 +58,16 @@ func (d *Delegator) Send(target string, t Transaction) (reply []byte, err error)
 	reply, err = d.send(target, t)
 
 	// A request that was sent may have been executed. It must not be repeated unless it only reads.
-	if lost, ok := errors.AsType[*mux.Error](err); ok && lost.Sent && !t.IsReadOnly {
+	if isAnswerLost(err) && !t.IsReadOnly {
 		return nil, fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w",
 			events.ErrUnknown, target, err)
 	}
 	return reply, err
+}
+
+func isAnswerLost(err error) bool {
+	lost, ok := errors.AsType[*mux.Error](err)
+	return ok && lost.Sent
 }
 
 // send sends t with a cutoff, after which target refuses to write. It reports a timeout only once that has passed, so
@@ -106,7 +111,10 @@ func (d *Delegator) send(target string, t Transaction) (reply []byte, err error)
 		node.NoteLate()
 		return d.send(target, t)
 
-	case recall != nil && t.IsUnknown(reply):
+	case recall != nil && (isAnswerLost(err) || t.IsUnknown(reply)):
+		if isAnswerLost(err) { // the connection has broken, as when the target is killed
+			recall.Fence()
+		}
 		fenced := make(chan struct{})
 		recall.AfterFence(func() { close(fenced) })
 		<-fenced
@@ -122,7 +130,7 @@ func (d *Delegator) newRecall(node *peers.Node, t Transaction) *coordinator.Reca
 	if !t.IsRecallable || t.Size >= link.LongMessage {
 		return nil
 	}
-	return d.Coordinator.NewRecall(node, t.Writes)
+	return d.Coordinator.NewRecall(node, t.Witnesses)
 }
 
 // Contended returns those of keys that are contended, each once.

@@ -192,6 +192,45 @@ func TestDelegateCommit_Recall(t *testing.T) {
 	c.connect().want("MGET l m", "*2\r\n$1\r\n1\r\n$1\r\n1\r\n")
 }
 
+// The connection breaks before the coordinator has the commit, and other clients go on changing the contended key. The
+// commit's own key shows that it has had no effect, so it runs on this node.
+func TestDelegateCommit_RecallAfterBrokenConnection(t *testing.T) {
+	t.Parallel()
+	const order = `{"key":"order","update":"set","value":"new"}`
+	for name, tt := range map[string]struct{ message, wasApplied, want, total string }{
+		"it has a key of its own":   {addToL + "|" + order, "", "stored", "11"},
+		"that key has been written": {addToL + "|" + order, "SET order new", string(events.ErrUnknown), "10"},
+		"it need not write its key": {addToL + `|{"key":"order","update":"delete"}`, "", string(events.ErrUnknown), "10"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := newFreezingCluster(t)
+			relay, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer relay.Close()
+			o := redistest.Options{Peers: map[string]string{"linux": relay.Addr().String()}, Proposer: c.proposers["mac"]}
+			mac := newCommitter(t, c.Nodes["mac"], c.proposers["mac"], serveAt(t, "127.0.0.1:0", c.Nodes["mac"], o))
+
+			outcome := make(chan string)
+			go func() { outcome <- mac.commit(tt.message) }()
+			linux := c.servers["linux"].Addr().String()
+			other := connect(t, linux)
+			withholdDelegation(t, relay, connect(t, linux), func() {
+				other.want("INCRBY l 10", ":10\r\n")
+				if tt.wasApplied != "" {
+					other.want(tt.wasApplied, "+OK\r\n")
+				}
+			})
+
+			if got := <-outcome; got != tt.want {
+				t.Errorf("got %q, want %q", got, tt.want)
+			}
+			other.want("GET l", "$2\r\n"+tt.total+"\r\n")
+		})
+	}
+}
+
 // A commit that may have been executed is not repeated. When its message arrives after all, it is too late.
 func TestDelegateCommit_AfterCutoff(t *testing.T) {
 	t.Parallel()
@@ -209,7 +248,7 @@ func TestDelegateCommit_AfterCutoff(t *testing.T) {
 	outcome := make(chan string)
 	go func() { outcome <- mac.commit(addToL) }()
 	toLinux := connect(t, linux)
-	message, closed := withholdDelegation(t, relay, toLinux)
+	message, closed := withholdDelegation(t, relay, toLinux, func() {})
 	if got := <-outcome; got != string(events.ErrUnknown) {
 		t.Fatalf("got %q, want an unknown outcome", got)
 	}

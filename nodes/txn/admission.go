@@ -34,8 +34,9 @@ const (
 	stepTime        = 10 * time.Millisecond
 	// maxTurn ends the turn of a transaction that waits for a locked key, so that it does not hold up the others.
 	maxTurn = time.Second
-	// admissionTimeouts limits the wait for a turn, as a multiple of the coordinator's timeout.
-	admissionTimeouts = 5
+	// maxTurnWait limits the wait for a turn. Unlike other timeouts it does not grow on an overloaded machine, where
+	// the queue is longest.
+	maxTurnWait = 10 * time.Second
 )
 
 var errNoTurn = fmt.Errorf("%w: too many transactions with over %d keys are waiting; nothing was done: "+
@@ -53,7 +54,7 @@ func (m *Manager) admit(t *Txn) (end func(), err error) {
 		granted: make(chan struct{}),
 	}
 	m.wide.request(ticket)
-	m.coordinator.Await(ticket.granted, admissionTimeouts*m.coordinator.DefaultTimeout())
+	m.coordinator.Await(ticket.granted, maxTurnWait)
 	if m.wide.withdraw(ticket) {
 		return func() {}, errNoTurn
 	}

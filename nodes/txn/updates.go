@@ -62,6 +62,16 @@ func (c *Commit) Writes() (keys [][]byte) {
 	return keys
 }
 
+// Sets returns the keys that get a new version whenever c has any effect.
+func (c *Commit) Sets() (keys [][]byte) {
+	for i := range c.entries {
+		if c.entries[i].Update == events.UpdateSet {
+			keys = append(keys, c.entries[i].Key)
+		}
+	}
+	return keys
+}
+
 // inEntry adds the number of entry i to an error.
 func inEntry(i int, err error) error { return fmt.Errorf("%w (entry %d)", err, i+1) }
 
