@@ -70,6 +70,11 @@ func (b *busConn) Send(r mux.Request, to mux.Receiver) (number uint64, err error
 	b.lastNumber++
 	one := &busRequest{number: b.lastNumber, entry: slices.Clone(r.Message), to: to, until: r.Until}
 	b.pending[one.number] = one
+	if r.Alone {
+		b.client.spawn(func() { b.sendBatch(q, []*busRequest{one}, func() {}) })
+		return one.number, nil
+	}
+
 	q.waiting = append(q.waiting, one)
 	if !q.inFlight || b.client.unshared {
 		b.flush(q)

@@ -1,13 +1,17 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
-	"dht/client/internal/transport"
 	"dht/events"
-	"dht/events/quorum"
+	"dht/events/link"
+	"dht/events/util/times"
+	"dht/nodes/tcp/mux"
 )
 
 // Entry is the part of a [Client.Commit] that concerns one key. Each takes a condition as an option: [IfAbsent],
@@ -65,42 +69,45 @@ func (e *ConditionError) Unwrap() error { return events.ErrConditionFailed }
 // and there may be 256 of them.
 //
 // After [events.ErrUnknown], either all entries were applied or none. To make a commit safe to repeat, let it create a
-// key with [IfAbsent]. After any other error, nothing was changed. Commit needs a connection to the bus.
+// key with [IfAbsent]. After any other error, nothing was changed.
 func (c *Client) Commit(ctx context.Context, entries ...Entry) error {
-	bus := busOf(c.transport)
-	switch {
-	case len(entries) == 0:
+	if len(entries) == 0 {
 		return nil
-	case bus == nil:
-		return fmt.Errorf("%w: a commit needs a connection to a NATS server", events.ErrUsage)
 	}
 
-	// This also finds out on which subjects the user may publish.
-	if _, err := c.Map(ctx); err != nil {
-		return err
-	}
-
-	var message []byte
+	r := events.Request{Key: entries[0].request.Key, Update: events.UpdateCommit}
 	for _, e := range entries {
-		e.request.Author = transport.AuthorOf(ctx)
-		message = e.request.AppendTo(message, false /* last */) // even the last entry must state its size
+		// A mirror needs the version of a write, to order it among the changes of others.
+		e.request.Versions = c.mirrors.cover(e.request.Key)
+		r.Value = e.request.AppendTo(r.Value, false /* last */) // even the last entry must state its size
+	}
+	if limit := c.transport.MaxMessage() - commitHead - events.ListedSize(r.Key); len(r.Value) > limit {
+		return fmt.Errorf("%w: the commit has %d bytes, and the limit is %d", events.ErrTooLarge, len(r.Value), limit)
 	}
 
-	// The node may wait for another transaction, retry conflicts, and then wait for an owner.
-	ctx, cancel := context.WithTimeout(ctx, 3*c.clusterTimeout())
-	defer cancel()
-	reply, err := bus.AskAny(ctx, events.OpCommit, message)
-	if err != nil {
-		return err
+	result, err := c.do(ctx, events.OpUpdate, r, &options{})
+	if err == nil && len(result.entries) == len(entries) {
+		for i := range entries {
+			c.mirrors.applyEntry(&entries[i].request, result.entries[i])
+		}
 	}
+	return err
+}
 
-	switch answers, _ := events.DecodeAnswers(reply); {
-	case len(answers) != 1:
-		return fmt.Errorf("%w: the reply to the commit is malformed", events.ErrUnknown)
-	case answers[0].Code != "":
-		return quorum.Refusal(answers[0])
-	case answers[0].Status == events.StatusUnchanged:
-		return &ConditionError{Key: answers[0].Key}
+// commitHead is enough for the fields of an [events.UpdateCommit], apart from its key and its value.
+const commitHead = 256
+
+// commitDeadline returns when a commit of size bytes ends at the latest. It gets longer than other writes, because the
+// node may wait for another transaction, retry conflicts, and then wait for an owner.
+func (c *Client) commitDeadline(latest time.Time, size int) time.Time {
+	return times.Earlier(latest, time.Now().Add(3*c.clusterTimeout()+link.TransferTime(size)))
+}
+
+// explainUnsent returns the error for a commit that no node has got. err wraps [errNoDirectRoute].
+func (c *Client) explainUnsent(err error, o *options) error {
+	if last, ok := errors.AsType[*mux.Error](err); ok && errors.Is(last.Cause, events.ErrRefused) {
+		return last.Cause
 	}
-	return nil
+	noNode := fmt.Errorf("%w: no node can take the commit, so nothing was done: see dht status", events.ErrUnreachable)
+	return cmp.Or(o.mapErr, c.checkOpen(), noNode)
 }

@@ -1,9 +1,15 @@
 package client_test
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -161,5 +167,215 @@ func TestAny_OwnNodeServes(t *testing.T) {
 			}
 			return true
 		})
+	}
+}
+
+// clientsByRoute returns a client for each way by which a commit can reach a node.
+func (c *cluster) clientsByRoute() map[string]*client.Client {
+	entry, err := client.ConnectTCP(c.t.Context(), c.tcp["mac"], client.Options{Timeout: needs.Patience})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { entry.Close() })
+
+	all := map[string]*client.Client{"one node": entry}
+	for _, route := range []client.Route{client.RouteAuto, client.RouteAddressed, client.RouteBroadcast} {
+		all["route "+string(route)] = c.client(func(o *client.Options) { o.Route = route })
+	}
+	return all
+}
+
+// Concurrent commits of one client do not share a message.
+func TestCommit_ByEachRoute(t *testing.T) {
+	t.Parallel()
+	c := newClusterWithTCP(t, example(1, 1))
+	a, b, missing := c.threeKeys()
+
+	const callers = 8
+	total := 0
+	for route, cl := range c.clientsByRoute() {
+		var commits sync.WaitGroup
+		for range callers {
+			commits.Go(func() {
+				if err := cl.Commit(t.Context(), client.AddEntry(a, 1), client.AddEntry(b, -1)); err != nil {
+					t.Errorf("%s: %v", route, err)
+				}
+			})
+		}
+		commits.Wait()
+
+		total += callers
+		if gotA, gotB := c.get(cl, string(a)), c.get(cl, string(b)); gotA != fmt.Sprint(total) || gotB != fmt.Sprint(-total) {
+			t.Errorf("%s: got %s and %s after %d commits", route, gotA, gotB, total)
+		}
+
+		err := cl.Commit(t.Context(), client.DeleteEntry(a), client.CheckEntry(missing, client.IfPresent()))
+		if failed, ok := errors.AsType[*client.ConditionError](err); !ok || !bytes.Equal(failed.Key, missing) {
+			t.Errorf("%s: got %v, want a failed condition on %s", route, err, missing)
+		}
+
+		half := make([]byte, events.MaxValue*2/3)
+		err = cl.Commit(t.Context(), client.PutEntry(a, half), client.PutEntry(b, half))
+		if !errors.Is(err, events.ErrTooLarge) {
+			t.Errorf("%s: got %v, want that the commit is too large", route, err)
+		}
+	}
+}
+
+// The message of a commit that has timed out is delivered only after another client's write.
+func TestCommit_ReplacesNoLaterWrite(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		c := newCluster(t, example(1, copies))
+		cl := c.client(func(o *client.Options) { o.Route = client.RouteAddressed })
+		c.put(cl, "price", "first")
+		conn := c.connect()
+		sent, err := conn.SubscribeSync("dht.node.*.update")
+		if err := errors.Join(err, conn.Flush()); err != nil {
+			t.Fatal(err)
+		}
+
+		// The condition lets the test capture a message that has had no effect.
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		_ = cl.Commit(ctx, client.PutEntry([]byte("price"), []byte("old")), client.CheckEntry([]byte("go"), client.IfPresent()))
+		<-ctx.Done()
+		cancel()
+		delayed, err := sent.NextMsg(needs.Patience)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		c.put(cl, "go", "")
+		c.put(cl, "price", "later")
+		reply, err := conn.Request(delayed.Subject, delayed.Data, needs.Patience)
+		if err != nil || !bytes.Contains(reply.Data, []byte(`"code":"late"`)) || c.get(cl, "price") != "later" {
+			t.Errorf("copies = %v: got %v, %v, and the price %s", copies, reply, err, c.get(cl, "price"))
+		}
+	}
+}
+
+// commitOnBus sends entries to dht.any.commit.
+func commitOnBus(t *testing.T, conn *nats.Conn, entries ...string) (a events.Answer) {
+	reply, err := conn.Request("dht.any.commit", []byte(strings.Join(entries, "\n")), needs.Patience)
+	if err == nil {
+		_, err = events.NextAnswer(reply.Data, &a)
+	}
+	if err != nil {
+		t.Error(err)
+	}
+	return a
+}
+
+func TestCommit_Results(t *testing.T) {
+	t.Parallel()
+	for name, tt := range map[string]struct {
+		copies events.Copies
+		owners [3]string
+	}{
+		"one owner":    {1, [3]string{"mac", "mac", "mac"}},
+		"three owners": {1, [3]string{"linux", "mac", "android"}},
+		"three copies": {3, [3]string{"linux", "mac", "android"}},
+	} {
+		c := newCluster(t, example(1, tt.copies))
+		cl, conn := c.client(), c.connect()
+		keys := []string{c.keyOf(tt.owners[0], 0), c.keyOf(tt.owners[1], 1), c.keyOf(tt.owners[2], 2)}
+		c.put(cl, keys[1], "9007199254740992", client.TTL(time.Hour))
+		c.put(cl, keys[2], "checked")
+		set := fmt.Sprintf(`{"key":%q,"update":"set","value":"v","x-ttl":3600000,"x-versions":true}`, keys[0])
+		add := fmt.Sprintf(`{"key":%q,"update":"add","value":"1"}`, keys[1])
+		check := fmt.Sprintf(`{"key":%q,"update":"check","if":"present"}`, keys[2])
+
+		got := commitOnBus(t, conn, set, add, check).Results
+		want := make([]events.EntryResult, len(keys))
+		for i, key := range keys {
+			r, _ := cl.Get(t.Context(), []byte(key))
+			want[i] = events.EntryResult{Version: r.Version, Expires: r.Expires}
+		}
+		want[1].Sum = "9007199254740993"
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+
+		got = commitOnBus(t, conn, set).Results
+		if r, _ := cl.Get(t.Context(), []byte(keys[0])); len(got) != 1 || got[0].Version != r.Version {
+			t.Errorf("%s: one key: got %v, want the version %v", name, got, r.Version)
+		}
+
+		want = []events.EntryResult{{Expires: want[1].Expires, Sum: "9007199254740994"}, {}}
+		if got := commitOnBus(t, conn, add, check).Results; !slices.Equal(got, want) {
+			t.Errorf("%s: without x-versions: got %v, want %v", name, got, want)
+		}
+
+		late := commitOnBus(t, conn, add, `{"key":"k","update":"delete","x-cutoff":1}`)
+		if late.Code != events.ErrLate {
+			t.Errorf("%s: after the cutoff: got %+v", name, late)
+		}
+	}
+}
+
+// Commits of one key are combined. Only the last may get the version that a condition accepts.
+func TestCommit_VersionsOfABusyKey(t *testing.T) {
+	t.Parallel()
+	c := newClusterWithTCP(t, example(1, 3))
+	cl, conn := c.client(), c.connect()
+	c.awaitReady(cl)
+
+	versions := make([]events.Version, 40) // by sum
+	var commits sync.WaitGroup
+	for i := range versions {
+		commits.Go(func() {
+			a := commitOnBus(t, conn, `{"key":"stock","update":"add","value":"1","x-versions":true}`,
+				fmt.Sprintf(`{"key":"order/%d","update":"set","value":""}`, i))
+			if len(a.Results) != 2 {
+				t.Errorf("got %+v", a)
+				return
+			}
+			sum, _ := strconv.Atoi(a.Results[0].Sum)
+			versions[sum-1] = a.Results[0].Version
+		})
+	}
+	commits.Wait()
+
+	current, _ := cl.Get(t.Context(), []byte("stock"))
+	rising := slices.IsSortedFunc(versions, events.Version.Compare) && len(slices.Compact(slices.Clone(versions))) == 40
+	if !rising || versions[39] != current.Version {
+		t.Errorf("got %v, want that they rise to %v", versions, current.Version)
+	}
+}
+
+func TestMirror_SeesItsOwnCommits(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		c := newClusterWithTCP(t, example(1, copies))
+		cl := c.client()
+		c.awaitReady(cl)
+		m, err := cl.Mirror(t.Context(), []byte("m/"))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		text, count, checked := []byte("m/text"), []byte("m/count"), []byte("m/checked")
+		c.put(cl, string(checked), "stays")
+		for i := range needs.Many(50) {
+			fresh, old := fmt.Appendf(nil, "m/%d", i+1), fmt.Appendf(nil, "m/%d", i)
+			err := cl.Commit(t.Context(), client.PutEntry([]byte("elsewhere"), nil),
+				client.PutEntry(text, fresh, client.TTL(time.Hour)), client.AddEntry(count, 1),
+				client.PutEntry(fresh, nil), client.DeleteEntry(old), client.CheckEntry(checked, client.IfPresent()))
+
+			got := map[string]string{}
+			for key, value := range m.All() {
+				got[string(key)] = string(value)
+			}
+			want := map[string]string{"m/text": string(fresh), "m/count": fmt.Sprint(i + 1), string(fresh): "",
+				"m/checked": "stays"}
+			if err != nil || !maps.Equal(got, want) {
+				t.Fatalf("copies = %v: got %v after %v, want %v", copies, got, err, want)
+			}
+
+			mirrored, _ := m.Item(text)
+			if stored, _ := cl.Get(t.Context(), text); mirrored.Version != stored.Version || mirrored.Expires != stored.Expires {
+				t.Fatalf("copies = %v: the mirror has %+v, and the cluster %+v", copies, mirrored, stored)
+			}
+		}
 	}
 }

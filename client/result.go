@@ -22,6 +22,8 @@ type Result struct {
 	owners  []string        // the nodes that stored a write, if its coordinator reported them
 	answers []events.Answer // one per node; nil if only Node answered
 	m       *placement.Map  // set if only Node answered; [Result.Answers] then derives the answers from it
+
+	entries []events.EntryResult // of a commit
 }
 
 // Answers returns one answer per node, in the order of the cluster map. A node that had not answered when the outcome

@@ -32,21 +32,30 @@ const (
 	// UpdateStep executes a transaction. Value is a message of updates that set, delete or check keys, all of which
 	// must have the same single owner. Only nodes send it.
 	UpdateStep Update = "step"
+	// UpdateCommit carries the message of an [OpCommit] in Value, so that a commit can take the routes of any other write.
+	// Its author and cutoff apply to all entries, and Key only selects the node. It needs [Request.Outcome], and must be
+	// the only entry of its message.
+	UpdateCommit Update = "commit"
 )
 
-// MaxStep is the maximum size of an [UpdateStep] in bytes.
+// MaxStep is the maximum size of an [UpdateStep] or an [UpdateCommit] in bytes.
 const MaxStep = 8 << 20
 
 // CheckValue refuses a request whose value is too long.
 func (r *Request) CheckValue() error {
 	limit := MaxValue
-	if r.Update == UpdateStep {
+	if r.Update == UpdateStep || r.Update == UpdateCommit {
 		limit = MaxStep
 	}
 	if len(r.Value) > limit {
 		return fmt.Errorf("%w: a value is at most %d bytes long, this one %d", ErrTooLarge, limit, len(r.Value))
 	}
 	return nil
+}
+
+// CarriesCommit reports whether a message is one valid [UpdateCommit].
+func CarriesCommit(reqs []Request) bool {
+	return len(reqs) == 1 && reqs[0].Update == UpdateCommit && reqs[0].Outcome
 }
 
 // Unwritten returns a version older than that of any write. As [Request.Since], it matches every tombstone.

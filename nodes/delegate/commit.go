@@ -2,15 +2,19 @@ package delegate
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"runtime"
+	"sync"
 
 	"dht/events"
+	"dht/nodes/access"
 	"dht/nodes/txn"
 )
 
-// Commit is a client's message on dht.any.commit. As JSON, it is the message of [tcp.OpExecute]. A node that does not
+// Commit is a client's message of [events.OpCommit]. As JSON, it is the message of [tcp.OpExecute]. A node that does not
 // know that form takes it for a transaction without commands, and hands it back.
 type Commit struct {
 	Terms
@@ -25,6 +29,65 @@ type commitReply struct {
 
 // replyPrefix precedes a commitReply, because a reply that begins with a brace hands the transaction back.
 const replyPrefix = "+"
+
+// Each commit in flight holds its message and a goroutine, which counts as commitOverhead bytes.
+const (
+	maxCommitBytes = 128 << 20
+	commitOverhead = 32 << 10
+)
+
+// StartCarried is like [Delegator.Start] for an [events.UpdateCommit] that user has been allowed to send. It checks the
+// keys of the entries.
+func (d *Delegator) StartCarried(r *events.Request, user *access.User, running *sync.WaitGroup,
+	reply func(events.Answer)) {
+	entries, err := events.DecodeRequestsOf(events.OpCommit, r.Value)
+	if err == nil {
+		err = cmp.Or(r.CheckValue(), user.Check(events.OpCommit, entries))
+	}
+	if err != nil {
+		reply(d.Coordinator.Node.Refuse(err))
+		return
+	}
+
+	c := Commit{Tenant: user.Tenant(), Author: r.Author, Cutoff: r.Cutoff, Message: r.Value}
+	d.Start(c, entries, running, reply)
+}
+
+// Start executes a commit that has just arrived from a client, on a goroutine of running. It calls reply once with the
+// answer, possibly before it returns.
+func (d *Delegator) Start(c Commit, entries []events.Request, running *sync.WaitGroup, reply func(events.Answer)) {
+	node := d.Coordinator.Node
+	c.Cutoff = cmp.Or(c.Cutoff, node.Cutoffs.UntilPause())
+
+	size := int64(len(c.Message) + commitOverhead)
+	if d.commitBytes.Add(size) > maxCommitBytes {
+		d.commitBytes.Add(-size)
+		reply(node.Refuse(fmt.Errorf("%w: %s has too many commits in flight: try again", events.ErrBusy, node.Name)))
+		return
+	}
+
+	running.Go(func() {
+		defer d.commitBytes.Add(-size)
+		growStack()
+
+		d.Commit(c, entries, func(answer events.Answer, err error) {
+			if err != nil {
+				answer = node.Refuse(err)
+			}
+			answer.Node = node.Name
+			reply(answer)
+		})
+	})
+}
+
+// growStack grows the caller's stack to what a commit needs. That is cheap while the stack is shallow. The runtime
+// would otherwise copy a deep one several times.
+//
+//go:noinline
+func growStack() {
+	var frame [commitOverhead / 2]byte
+	runtime.KeepAlive(&frame)
+}
 
 // Commit executes c, whose message has the given entries, and passes the outcome to reply. It returns when the keys
 // that it has locked on this node are released.
@@ -41,8 +104,8 @@ func (d *Delegator) Commit(c Commit, entries []events.Request, reply func(events
 	if d.Pool != nil && len(d.Contended(t.Keys)) == 0 {
 		t.Tentative = true
 		defer t.Wait()
-		if err := d.run(c.Terms, t); !errors.Is(err, txn.ErrContended) {
-			reply(t.Answer, err)
+		if answer, err := d.run(c.Terms, t); !errors.Is(err, txn.ErrContended) {
+			reply(answer, err)
 			return
 		}
 		t = t.Clone()
@@ -54,18 +117,20 @@ func (d *Delegator) Commit(c Commit, entries []events.Request, reply func(events
 	}
 
 	defer t.Wait()
-	err = d.run(c.Terms, t)
-	reply(t.Answer, err)
+	reply(d.run(c.Terms, t))
 }
 
 // run executes t on this node.
-func (d *Delegator) run(terms Terms, t *txn.Commit) error {
+func (d *Delegator) run(terms Terms, t *txn.Commit) (events.Answer, error) {
 	batch := d.Coordinator.NewBatch(func() {}, func() {})
 	batch.Author = terms.Author
 	batch.Cutoff = terms.Cutoff
 	batch.Until = terms.Until
 	t.Tenant = terms.Tenant
-	return d.Transactions.Run(batch, events.LevelQuorum, &t.Txn)
+	if err := d.Transactions.Run(batch, events.LevelQuorum, &t.Txn); err != nil {
+		return events.Answer{}, err
+	}
+	return t.Answer(), nil
 }
 
 // sendCommit sends c to the coordinator of its contended keys. It reports false if there is no such other node, or if
@@ -134,14 +199,15 @@ func (d *Delegator) ServeCommit(c Commit) ([]byte, error) {
 		return nil, err
 	}
 
-	switch err := d.run(c.Terms, t); {
+	answer, err := d.run(c.Terms, t)
+	switch {
 	case MaySucceedElsewhere(err):
 		return nil, err
 	case err != nil:
-		t.Answer = d.Coordinator.Node.Refuse(err)
+		answer = d.Coordinator.Node.Refuse(err)
 	}
 
-	reply := commitReply{Answer: events.AppendAnswers(nil, t.Answer), Contended: d.Contended(t.Keys)}
+	reply := commitReply{Answer: events.AppendAnswers(nil, answer), Contended: d.Contended(t.Keys)}
 	text, _ := json.Marshal(reply) // cannot fail
 	return append([]byte(replyPrefix), text...), nil
 }

@@ -23,8 +23,8 @@ func TestRun_KeepsTheTenant(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	err = d.run(Terms{Tenant: "shop"}, commit)
-	if err != nil || commit.Answer.Status != events.StatusStored || commit.Tenant != "shop" {
-		t.Errorf("got %q, %v for the tenant %q", commit.Answer.Status, err, commit.Tenant)
+	answer, err := d.run(Terms{Tenant: "shop"}, commit)
+	if err != nil || answer.Status != events.StatusStored || commit.Tenant != "shop" {
+		t.Errorf("got %q, %v for the tenant %q", answer.Status, err, commit.Tenant)
 	}
 }

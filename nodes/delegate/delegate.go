@@ -10,6 +10,7 @@ package delegate
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 
 	"dht/events"
 	"dht/events/link"
@@ -25,6 +26,8 @@ type Delegator struct {
 	Coordinator  *coordinator.Coordinator
 	Transactions *txn.Manager
 	Pool         *tcp.Pool // nil if the node has no TCP port; commits then run locally
+
+	commitBytes atomic.Int64 // of the commits in flight; see [Delegator.Start]
 }
 
 // Terms are the fields that each message of [tcp.OpExecute] has.

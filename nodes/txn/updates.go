@@ -10,10 +10,9 @@ import (
 // Commit is the transaction of a message on dht.any.commit. It applies several updates if all their conditions hold.
 type Commit struct {
 	Txn
-	// Answer is valid once [Manager.Run] has succeeded. It names the key of a condition that does not hold.
-	Answer events.Answer
-
-	entries []events.Request
+	entries       []events.Request
+	wantsVersions bool          // see [events.Request.Versions]
+	answer        events.Answer // of the latest attempt, without versions
 }
 
 var errNotAtomic = events.SubcodeNotAtomic.Errorf(
@@ -40,13 +39,27 @@ func (m *Manager) NewCommit(entries []events.Request) (*Commit, error) {
 func newCommit(keys KeySet, entries []events.Request) *Commit {
 	c := &Commit{KeySet: keys, entries: entries}
 
+	// A key gets its version when it is released.
+	c.wantsVersions = slices.ContainsFunc(entries, func(r events.Request) bool { return r.Versions })
+	c.AwaitRelease = c.wantsVersions
+
 	// A failed condition is no error of the body. It may rest on the write of another transaction in the same group,
 	// and so counts only if the group commits.
 	c.Do = func(view *View) (err error) {
-		c.Answer, err = applyCommit(view, entries)
+		c.answer, err = applyCommit(view, entries)
 		return err
 	}
 	return c
+}
+
+// Answer returns the reply to c, once [Manager.Run] has succeeded. It names the key of a condition that does not hold.
+func (c *Commit) Answer() events.Answer {
+	if c.wantsVersions {
+		for i := range c.answer.Results {
+			c.answer.Results[i].Version = c.states[i].version()
+		}
+	}
+	return c.answer
 }
 
 // Clone returns a transaction with the same entries that has not run yet.
@@ -101,6 +114,7 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
 		return view.Outcome(0)
 	}
 
+	results := make([]events.EntryResult, len(entries))
 	for i := range entries {
 		r := &entries[i]
 		current, err := do(events.OpGet, events.Request{Key: r.Key, Head: true})
@@ -110,6 +124,7 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
 		if !conditionHolds(r, &current) {
 			return events.Answer{Status: events.StatusUnchanged, Key: r.Key}, nil
 		}
+		results[i].Expires = current.Expires
 	}
 
 	for i, r := range entries {
@@ -125,11 +140,13 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
 			Expires: r.Expires,
 			Keep:    r.Keep,
 		}
-		if _, err := do(events.OpUpdate, write); err != nil {
+		written, err := do(events.OpUpdate, write)
+		if err != nil {
 			return events.Answer{}, inEntry(i, err)
 		}
+		results[i] = events.EntryResult{Expires: written.Expires, Sum: string(written.Value)}
 	}
-	return events.Answer{Status: events.StatusStored}, nil
+	return events.Answer{Status: events.StatusStored, Results: results}, nil
 }
 
 // conditionHolds reports whether the condition of r holds for its key, which was read as current.

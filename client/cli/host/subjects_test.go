@@ -91,22 +91,29 @@ func TestAccess_Commit(t *testing.T) {
 	}
 }
 
-// A commit that the NATS server denies is reported as refused, not as unknown.
+// A commit that the NATS server or a node denies is reported as refused, not as unknown.
 func TestAccess_CommitByReader(t *testing.T) {
 	t.Parallel()
 	l := newSecured(t)
-	commit := func(user string) error {
-		c, err := client.Connect(l.optionsOf(user))
-		if err != nil {
-			t.Fatal(err)
+	for _, route := range []client.Route{client.RouteAuto, client.RouteAddressed} {
+		commit := func(user, second string) error {
+			o := l.optionsOf(user)
+			o.Route = route
+			c, err := client.Connect(o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			return c.Commit(t.Context(), client.DeleteEntry([]byte("alice/a")), client.DeleteEntry([]byte(second)))
 		}
-		defer c.Close()
-		return c.Commit(t.Context(), client.DeleteEntry([]byte("alice/a")))
-	}
 
-	needs.Until(t, "a limited writer commits", func() bool { return commit("alice") == nil })
-	if err := commit("reader"); !errors.Is(err, events.ErrPermission) {
-		t.Errorf("got %v, want it refused", err)
+		needs.Until(t, "a limited writer commits", func() bool { return commit("alice", "alice/b") == nil })
+		if err := commit("reader", "alice/b"); !errors.Is(err, events.ErrPermission) {
+			t.Errorf("route %q, a reader: got %v, want it refused", route, err)
+		}
+		if err := commit("alice", "bob/a"); !errors.Is(err, events.ErrPermission) {
+			t.Errorf("route %q, another user's key: got %v, want it refused", route, err)
+		}
 	}
 }
 
