@@ -11,6 +11,7 @@ const (
 	RouteBroadcast Route = "broadcast" // on [Subjects.Broadcast]
 	RouteAny       Route = "any"       // on [Subjects.Any]
 	RouteTCP       Route = "tcp"       // not on the bus
+	RouteInner     Route = "inner"     // from a node, as a step of a transaction
 )
 
 // maxRoute limits the length of a route, which a node keeps in its queue of events.
@@ -34,13 +35,15 @@ func (s Subjects) Via(r Route, op Op) string {
 		return s.Broadcast(op)
 	case r == RouteAny:
 		return s.Any(op)
+	case r.Node() != "" && op == OpCommit: // as an [UpdateCommit]
+		return s.Node(r.Node(), OpUpdate)
 	case r.Node() != "":
 		return s.Node(r.Node(), op)
 	}
 	return ""
 }
 
-// route reads a route. It returns "" for one that is too long. It does not allocate for RouteAny, the most common one.
+// route reads a route. It returns "" for one that is too long. It does not allocate for the most common ones.
 func (s *scanner) route() (Route, error) {
 	text, err := s.Text()
 	switch {
@@ -48,6 +51,8 @@ func (s *scanner) route() (Route, error) {
 		return "", err
 	case string(text) == string(RouteAny):
 		return RouteAny, err
+	case string(text) == string(RouteInner):
+		return RouteInner, err
 	}
 	return Route(text), err
 }

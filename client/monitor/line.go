@@ -22,12 +22,13 @@ type Line struct {
 	Bytes   int64 // size of the value
 	Expires int64 // Unix milliseconds; 0 means never
 	Answers []Answer
-	Outcome events.Status // of the request as a whole; empty if the answers do not show it
-	Cause   string        // why the request has failed, if it has
-	Took    time.Duration // from the request to its last answer; at least the longest Took of Answers
-	Detail  string        // an event's detail, a decoding error, or the cause of a loss
-	Lost    int64         // number of messages or lines lost
-	Caveat  bool          // the note describes how the monitor works, and reports nothing that has happened
+	Commit  *events.CommitSummary // of a transaction, whose Key is its first, and whose answer is from the node that ran it
+	Outcome events.Status         // of the request as a whole; empty if the answers do not show it
+	Cause   string                // why the request has failed, if it has
+	Took    time.Duration         // from the request to its last answer; at least the longest Took of Answers
+	Detail  string                // an event's detail, a decoding error, or the cause of a loss
+	Lost    int64                 // number of messages or lines lost
+	Caveat  bool                  // the note describes how the monitor works, and reports nothing that has happened
 }
 
 // Answer is one node's report of how it has handled a request.
@@ -47,15 +48,16 @@ type lineJSON struct {
 	Op      events.Op        `json:"op,omitempty"`
 	Node    string           `json:"node,omitempty"`
 	client.KeyText
-	Version events.Version `json:"version,omitzero"`
-	Bytes   int64          `json:"bytes,omitempty"`
-	Expires int64          `json:"expires,omitempty"`
-	Answers []answerJSON   `json:"answers,omitempty"`
-	Outcome events.Status  `json:"outcome,omitempty"`
-	Cause   string         `json:"cause,omitempty"`
-	US      int64          `json:"us,omitempty"`
-	Detail  string         `json:"detail,omitempty"`
-	Lost    int64          `json:"lost,omitempty"`
+	Version events.Version        `json:"version,omitzero"`
+	Bytes   int64                 `json:"bytes,omitempty"`
+	Expires int64                 `json:"expires,omitempty"`
+	Answers []answerJSON          `json:"answers,omitempty"`
+	Commit  *events.CommitSummary `json:"commit,omitempty"`
+	Outcome events.Status         `json:"outcome,omitempty"`
+	Cause   string                `json:"cause,omitempty"`
+	US      int64                 `json:"us,omitempty"`
+	Detail  string                `json:"detail,omitempty"`
+	Lost    int64                 `json:"lost,omitempty"`
 }
 
 type answerJSON struct {
@@ -72,7 +74,7 @@ func (l Line) MarshalJSON() ([]byte, error) {
 		Time: l.Time.UTC().Format("2006-01-02T15:04:05.000Z"), Event: l.Event, Op: l.Op, Node: l.Node,
 		KeyText: client.TextOf(l.Key), Version: l.Version,
 		Bytes: l.Bytes, Expires: l.Expires, US: l.Took.Microseconds(), Detail: l.Detail, Lost: l.Lost,
-		Outcome: l.Outcome, Cause: l.Cause,
+		Outcome: l.Outcome, Cause: l.Cause, Commit: l.Commit,
 	}
 	if l.Op != "" || l.Event != "" {
 		out.Subject = &l.Subject

@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"slices"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -23,18 +22,20 @@ func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
 	begun := time.Now()
 	entries, err := s.admitAny(nil, op, m)
 	if err != nil {
-		s.respondAny(op, m, []events.Answer{s.node.Refuse(err)}, begun)
+		s.respondAny(op, m, []events.Answer{s.delegator.Refuse(delegate.Terms{Route: events.RouteAny}, nil, err)}, begun)
 		return
 	}
 
-	commit := delegate.Commit{Tenant: s.Subjects.UserOf(m.Subject), Author: entries[0].Author, Message: m.Data}
+	commit := delegate.Commit{
+		Tenant:  s.Subjects.UserOf(m.Subject),
+		Author:  entries[0].Author,
+		Route:   events.RouteAny,
+		Message: m.Data,
+	}
 	for i := range entries {
 		commit.Cutoff = cutoff.Earlier(commit.Cutoff, entries[i].Cutoff)
 	}
 	s.delegator.Start(commit, entries, &s.commits, func(answer events.Answer) {
-		if s.publisher.watch.on.Load() {
-			s.publisher.Observe(op, entries, slices.Repeat([]events.Answer{answer}, len(entries)), time.Since(begun))
-		}
 		s.respondAny(op, m, []events.Answer{answer}, begun)
 	})
 }

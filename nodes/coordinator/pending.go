@@ -354,7 +354,8 @@ func (p *pending) beginOperation() {
 	// Without a coordinator, an update that only reads continues as a get, which consults the earlier owners.
 	if r := p.request; r.Update == events.UpdateRead && r.To == "" && r.Fence.IsZero() {
 		p.op = events.OpGet
-		p.request = events.Request{Key: r.Key, Head: r.Head, Raw: r.Raw, Level: r.Level, Map: r.Map, Left: r.Left}
+		p.request = events.Request{Key: r.Key, Head: r.Head, Raw: r.Raw, Level: r.Level, Map: r.Map, Left: r.Left,
+			Route: r.Route}
 	}
 
 	q := quorum.Question{Op: p.op, Nodes: c.Node.Members().View().Names(), Owners: p.owners, Map: p.request.Map,

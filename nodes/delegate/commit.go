@@ -40,17 +40,22 @@ const (
 // keys of the entries.
 func (d *Delegator) StartCarried(r *events.Request, user *access.User, running *sync.WaitGroup,
 	reply func(events.Answer)) {
+	c := Commit{Tenant: user.Tenant(), Author: r.Author, Cutoff: r.Cutoff, Route: r.Route, Message: r.Value}
 	entries, err := events.DecodeRequestsOf(events.OpCommit, r.Value)
 	if err == nil {
 		err = cmp.Or(r.CheckValue(), user.Check(events.OpCommit, entries))
 	}
 	if err != nil {
-		reply(d.Coordinator.Node.Refuse(err))
+		reply(d.Refuse(c.Terms, r.Key, err))
 		return
 	}
-
-	c := Commit{Tenant: user.Tenant(), Author: r.Author, Cutoff: r.Cutoff, Message: r.Value}
 	d.Start(c, entries, running, reply)
+}
+
+// Refuse counts a commit that is not executed, and returns its answer. firstKey is nil if it is unknown.
+func (d *Delegator) Refuse(terms Terms, firstKey []byte, err error) events.Answer {
+	d.Transactions.ReportFailure(&txn.Txn{Keys: [][]byte{firstKey}, Route: terms.Route}, err)
+	return d.Coordinator.Node.Refuse(err)
 }
 
 // Start executes a commit that has just arrived from a client, on a goroutine of running. It calls reply once with the
@@ -62,7 +67,8 @@ func (d *Delegator) Start(c Commit, entries []events.Request, running *sync.Wait
 	size := int64(len(c.Message) + commitOverhead)
 	if d.commitBytes.Add(size) > maxCommitBytes {
 		d.commitBytes.Add(-size)
-		reply(node.Refuse(fmt.Errorf("%w: %s has too many commits in flight: try again", events.ErrBusy, node.Name)))
+		err := fmt.Errorf("%w: %s has too many commits in flight: try again", events.ErrBusy, node.Name)
+		reply(d.Refuse(c.Terms, entries[0].Key, err))
 		return
 	}
 
@@ -97,7 +103,7 @@ func growStack() {
 func (d *Delegator) Commit(c Commit, entries []events.Request, reply func(events.Answer, error)) {
 	t, err := d.Transactions.NewCommit(entries)
 	if err != nil {
-		reply(events.Answer{}, err)
+		reply(d.Refuse(c.Terms, entries[0].Key, err), nil)
 		return
 	}
 
@@ -127,6 +133,7 @@ func (d *Delegator) run(terms Terms, t *txn.Commit) (events.Answer, error) {
 	batch.Cutoff = terms.Cutoff
 	batch.Until = terms.Until
 	t.Tenant = terms.Tenant
+	t.Route = terms.Route
 	if err := d.Transactions.Run(batch, events.LevelQuorum, &t.Txn); err != nil {
 		return events.Answer{}, err
 	}
@@ -146,6 +153,7 @@ func (d *Delegator) sendCommit(c Commit, t *txn.Commit) (answer events.Answer, d
 
 	reply, err := d.Send(target, Transaction{
 		Terms:        c.Terms,
+		FirstKey:     t.Keys[0],
 		Size:         len(c.Message),
 		IsReadOnly:   len(t.Writes()) == 0,
 		IsRecallable: true,
@@ -199,6 +207,7 @@ func (d *Delegator) ServeCommit(c Commit) ([]byte, error) {
 		return nil, err
 	}
 
+	t.IsRepeated = MaySucceedElsewhere
 	answer, err := d.run(c.Terms, t)
 	switch {
 	case MaySucceedElsewhere(err):

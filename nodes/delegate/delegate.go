@@ -36,12 +36,15 @@ type Terms struct {
 	Author events.Author  `json:"author,omitempty"`
 	Cutoff events.Instant `json:"cutoff,omitempty"` // see [events.Request.Cutoff]
 	Until  events.Version `json:"until,omitzero"`   // see [events.Request.Until]
+	Route  events.Route   `json:"route,omitempty"`  // by which the client's request has come
 }
 
 // Transaction describes what [Delegator.Send] sends.
 type Transaction struct {
 	Terms // Cutoff is on this node's clock, and Until is not set
 
+	Name       string // see [txn.Txn]
+	FirstKey   []byte
 	Size       int // of its keys and values
 	IsReadOnly bool
 
@@ -62,8 +65,9 @@ func (d *Delegator) Send(target string, t Transaction) (reply []byte, err error)
 
 	// A request that was sent may have been executed. It must not be repeated unless it only reads.
 	if isAnswerLost(err) && !t.IsReadOnly {
-		return nil, fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w",
-			events.ErrUnknown, target, err)
+		err = fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w", events.ErrUnknown, target, err)
+		d.Transactions.ReportFailure(&txn.Txn{Keys: [][]byte{t.FirstKey}, Name: t.Name, Route: t.Route}, err)
+		return nil, err
 	}
 	return reply, err
 }

@@ -46,7 +46,7 @@ func newCommit(keys KeySet, entries []events.Request) *Commit {
 	// A failed condition is no error of the body. It may rest on the write of another transaction in the same group,
 	// and so counts only if the group commits.
 	c.Do = func(view *View) (err error) {
-		c.answer, err = applyCommit(view, entries)
+		c.answer, c.unmet, err = applyCommit(view, entries)
 		return err
 	}
 	return c
@@ -107,7 +107,7 @@ func checkCommitEntry(r *events.Request) error {
 
 // applyCommit is the body of the transaction. It writes nothing if a condition does not hold. An error discards its
 // writes.
-func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
+func applyCommit(view *View, entries []events.Request) (events.Answer, unmet, error) {
 	do := func(op events.Op, r events.Request) (events.Answer, error) {
 		view.Reset()
 		view.Submit(op, r)
@@ -119,10 +119,10 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
 		r := &entries[i]
 		current, err := do(events.OpGet, events.Request{Key: r.Key, Head: true})
 		if err != nil {
-			return events.Answer{}, inEntry(i, err)
+			return events.Answer{}, unmet{}, inEntry(i, err)
 		}
 		if !conditionHolds(r, &current) {
-			return events.Answer{Status: events.StatusUnchanged, Key: r.Key}, nil
+			return events.Answer{Status: events.StatusUnchanged, Key: r.Key}, unmet{r.Key, r.If}, nil
 		}
 		results[i].Expires = current.Expires
 	}
@@ -142,11 +142,11 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, error) {
 		}
 		written, err := do(events.OpUpdate, write)
 		if err != nil {
-			return events.Answer{}, inEntry(i, err)
+			return events.Answer{}, unmet{}, inEntry(i, err)
 		}
 		results[i] = events.EntryResult{Expires: written.Expires, Sum: string(written.Value)}
 	}
-	return events.Answer{Status: events.StatusStored, Results: results}, nil
+	return events.Answer{Status: events.StatusStored, Results: results}, unmet{}, nil
 }
 
 // conditionHolds reports whether the condition of r holds for its key, which was read as current.

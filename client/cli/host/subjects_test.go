@@ -142,9 +142,9 @@ func TestAccess_CommitIsRecorded(t *testing.T) {
 	})
 
 	seen := errors.New("seen")
-	filter, _ := monitor.NewFilter(events.NewSubjects(""), "dht.any.commit")
+	filter, _ := monitor.NewFilter(events.NewSubjects(""), "")
 	err = monitor.Watch(ctx, conn, filter, 0, func(line monitor.Line) error {
-		if string(line.Key) == "b" && len(line.Answers) == 1 && line.Answers[0].Status == events.StatusStored {
+		if line.Commit != nil && len(line.Commit.Changes) == 2 && line.Outcome == events.StatusStored {
 			return seen
 		}
 		return nil

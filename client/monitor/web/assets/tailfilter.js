@@ -2,7 +2,7 @@
 
 import * as api from './api.js'
 import { byId, setOptions, setText } from './dom.js'
-import { keyText, legible } from './words.js'
+import { keyOf, keyText, legible } from './words.js'
 
 const TYPED = 300 // milliseconds after the last keystroke before a pattern applies
 
@@ -87,6 +87,7 @@ function subjectsOf({ subject, op, event, node, answers = [] }, prefix) {
 // wordsOf returns the text that the filter searches.
 function wordsOf({ line, key }) {
   const answers = (line.answers ?? []).map(a => `${a.node} ${a.status} ${a.detail ?? ''}`)
-  const words = [key && keyText(key), line.subject, line.op, line.event, line.node, line.cause, line.detail, ...answers]
+  const changes = (line.commit?.changes ?? []).map(change => `${change.status} ${keyText(keyOf(change))}`)
+  const words = [key && keyText(key), line.subject, line.op, line.event, line.node, line.cause, line.detail, line.commit?.name, ...answers, ...changes]
   return words.filter(Boolean).join(' ').toLowerCase()
 }

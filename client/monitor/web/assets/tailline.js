@@ -2,7 +2,7 @@
 
 import { el } from './dom.js'
 import { answerChip } from './outcome.js'
-import { bytes, keyText, legible, listed, micros, plural, shortKey, stamp } from './words.js'
+import { bytes, keyOf, keyText, legible, listed, micros, plural, shortKey, stamp } from './words.js'
 
 // lineRow returns the element for an entry.
 export function lineRow(entry) {
@@ -11,7 +11,7 @@ export function lineRow(entry) {
   return el('li', { class: 'line', 'data-kind': kind, 'data-outcome': line.outcome },
     el('time', null, stamp(line.time)),
     el('span', { class: 'kind' }, line.lost ? '…' : line.subject || (line.op ? `${kind} over TCP` : kind)),
-    el('div', { class: 'result' }, topic(entry), line.answers ? answers(line) : el('span', { class: 'hint' }, eventText(line))),
+    el('div', { class: 'result' }, topic(entry), result(line)),
     el('span', { class: 'took' }, line.us ? micros(line.us) : ''))
 }
 
@@ -21,6 +21,23 @@ function topic(entry) {
   const button = el('button', { type: 'button', class: 'key', title: keyText(entry.key), tabindex: -1 }, el('bdi', null, shortKey(entry.key)))
   button.entry = entry
   return button
+}
+
+function result(line) {
+  if (line.commit) return commit(line)
+  return line.answers ? answers(line) : el('span', { class: 'hint' }, eventText(line))
+}
+
+// commit returns the chips of a transaction: what it has done to each key, or why it has done nothing. Its only answer
+// is that of the node that has run it.
+function commit({ commit: { name, changes = [], more }, outcome, cause, answers: [{ node, detail }] }) {
+  const chip = (tone, mark, ...content) => el('span', { class: `chip ${tone}` }, mark && el('span', { 'aria-hidden': true }, mark), ...content)
+  const where = el('span', { class: 'hint' }, legible([name, 'on', node].filter(Boolean).join(' ')))
+  if (cause) return [chip('bad verdict', '✕', legible(cause)), where]
+  if (outcome === 'unchanged') return [chip('calm', '', legible(detail ? `unchanged: ${detail}` : 'unchanged')), where]
+
+  const changeChip = change => chip('good', '✓', el('span', { class: 'word' }, change.status), el('b', null, el('bdi', null, shortKey(keyOf(change)))))
+  return [...changes.map(changeChip), more && chip('calm', '', `and ${more} more`), where].filter(Boolean)
 }
 
 // answers returns the chips of a request: why it has failed, the answers of its owners, and the other nodes.
