@@ -28,7 +28,7 @@ func (c *Client) PutMany(ctx context.Context, items []Item, opts ...Option) []Ea
 }
 
 // GetMany is like [Client.Get] for many keys, which it reads concurrently. It returns one result per key, in order.
-// The values are not a consistent snapshot.
+// The values are not a consistent snapshot; see [Client.GetTogether].
 func (c *Client) GetMany(ctx context.Context, keys [][]byte, opts ...Option) []Each {
 	return c.doMany(ctx, events.OpGet, requestsFor(keys), opts)
 }

@@ -79,7 +79,7 @@ func (r *burstReader) submit(m *nats.Msg, begun time.Time) bool {
 		s.respondAny(events.OpGet, m, []events.Answer{s.node.Refuse(err)}, begun)
 		return false
 	case len(reqs) > 1 || !isPlainGet(&reqs[0]):
-		s.Coordinator.DoAll(events.OpGet, slices.Clone(reqs), nil, s.respondLater(events.OpGet, m, len(reqs), begun))
+		s.completeAny(events.OpGet, slices.Clone(reqs), m, begun)
 		return false
 	default:
 		get := &reqs[0]

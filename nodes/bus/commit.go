@@ -35,7 +35,7 @@ func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
 	for i := range entries {
 		commit.Cutoff = cutoff.Earlier(commit.Cutoff, entries[i].Cutoff)
 	}
-	s.delegator.Start(commit, entries, &s.commits, func(answer events.Answer) {
+	s.delegator.Start(commit, entries, &s.transactions, func(answer events.Answer) {
 		s.respondAny(op, m, []events.Answer{answer}, begun)
 	})
 }

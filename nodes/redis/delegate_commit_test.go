@@ -135,6 +135,7 @@ func TestDelegateCommit_TimeoutOutlastsCutoff(t *testing.T) {
 		Timeout: time.Minute,
 		Await:   func(_ <-chan struct{}, atMost time.Duration) { waited += atMost },
 	})}
+	mac.Transactions = txn.NewManager(mac.Coordinator)
 	_, err = mac.Send("linux", delegate.Transaction{
 		Encode: func(delegate.Terms) ([]byte, error) { return []byte("{}"), nil },
 	})

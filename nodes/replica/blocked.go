@@ -12,20 +12,14 @@ import (
 // This file answers the requests that meet an intent at one copy. Reads join the writes that wait for it; see
 // [waiters]. An intent is stuck if it cannot be resolved because a node is down, and then nothing waits for it.
 
-// blockedReads returns the positions of the answers that have to wait for a transaction. For gets, those are the
-// refusals because of an intent. In a listing, they are the keys that a transaction is creating.
-func (n *nodeUnderMap) blockedReads(op events.Op, reqs []events.Request, answers []events.Answer) (blocked []int) {
+// blockedGets returns the positions of the answers that are refusals because of an intent, and can wait for it.
+func (n *nodeUnderMap) blockedGets(reqs []events.Request, answers []events.Answer) (blocked []int) {
 	if !n.canWait() {
 		return nil
 	}
 
 	for i := range answers {
-		a := &answers[i]
-		switch {
-		case op == events.OpGet && a.Subcode == events.SubcodeKeyLocked && n.decidesAlone(reqs[i].Key):
-			blocked = append(blocked, i)
-		// A listing shows such a key with a size of 0.
-		case op == events.OpKeys && a.Key != nil && a.Bytes == 0 && n.HoldsIntent(a.Key) && n.isBeingCreated(a.Key):
+		if answers[i].Subcode == events.SubcodeKeyLocked && n.decidesAlone(reqs[i].Key) {
 			blocked = append(blocked, i)
 		}
 	}
@@ -64,24 +58,6 @@ func (n *nodeUnderMap) awaitGets(reqs []events.Request, answers []events.Answer,
 	})
 }
 
-// awaitListing waits until the transactions that create the blocked keys have ended, and then lists again. A key that
-// is still being created by then is stuck, or was locked after the request had arrived, so it is omitted.
-func (n *nodeUnderMap) awaitListing(reqs []events.Request, answers []events.Answer, blocked []int, begun time.Time,
-	reply func([]events.Answer)) {
-	reads := make([]events.Request, len(blocked))
-	for k, i := range blocked {
-		reads[k] = events.Request{Key: answers[i].Key, Head: true, Left: reqs[0].Left}
-	}
-
-	n.readInTurn(reads, begun, func([]events.Answer) {
-		// This may be the store's goroutine, which must not read from the store.
-		(*n.waiters.resolver.Load()).Schedule(0, func() {
-			listed := n.current.Load().keys(&reqs[0], true /* settled */)
-			n.replyToRead(events.OpKeys, reqs, listed, begun, reply)
-		})
-	})
-}
-
 // readInTurn executes reads among the writes, so that they wait for locked keys.
 func (n *nodeUnderMap) readInTurn(reads []events.Request, begun time.Time, reply func([]events.Answer)) {
 	for i := range reads {
@@ -90,34 +66,6 @@ func (n *nodeUnderMap) readInTurn(reads []events.Request, begun time.Time, reply
 	b := n.newBatch(events.OpUpdate, reads, begun, reply)
 	b.isInternal = true
 	b.submit(nil)
-}
-
-// isBeingCreated reports whether key exists only as the intent of a transaction that is not known here to have
-// committed. A key that has yet to move does not count, because a listing cannot wait for it.
-func (n *nodeUnderMap) isBeingCreated(key []byte) bool {
-	record, err := n.Store.Get(key)
-	in, ok := parseIntent(&record)
-	return err == nil && ok && n.Map.Ordinal(n.index, key) > 0 &&
-		in.Undo.Update == events.UpdateDelete && in.Outcome(in.State == intent.Committed).Update != events.UpdateSet
-}
-
-// listSettled is like listPage, without the keys that are being created. The page is empty only if no keys follow,
-// because the next one begins after its last key.
-func (n *nodeUnderMap) listSettled(r *events.Request, limit int) (keys []events.KeyInfo, more bool, err error) {
-	for ; ; limit *= 2 {
-		keys, more, err = n.listPage(r, limit)
-		keys = slices.DeleteFunc(keys, func(k events.KeyInfo) bool {
-			return k.Expires == events.IntentExpires && n.isBeingCreated(k.Key)
-		})
-		if len(keys) > 0 || !more || err != nil {
-			return keys, more, err
-		}
-
-		// A search might end at the same key again.
-		unfiltered := *r
-		unfiltered.Contains = ""
-		r = &unfiltered
-	}
 }
 
 func parseIntent(r *events.Record) (intent.Intent, bool) {

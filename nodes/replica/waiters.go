@@ -9,7 +9,7 @@ import (
 	"dht/events"
 )
 
-// Resolver is what an owner needs to make requests wait for an intent at one copy. Its methods must not block.
+// Resolver is what an owner needs to make listings, and at one copy all requests, wait for an intent. Its methods must not block.
 type Resolver interface {
 	// Schedule calls f after d, never on the caller's goroutine.
 	Schedule(d time.Duration, f func())
@@ -21,6 +21,8 @@ type Resolver interface {
 	HasAnswered(node string, since time.Time) bool
 	// Resolve completes or aborts the transactions that lock keys, in the background.
 	Resolve(keys ...[]byte)
+	// Head completes a get without the value. It calls reply once, within the given time.
+	Head(key []byte, within time.Duration, reply func(events.Answer, error))
 }
 
 // SetResolver lets requests wait for intents. Without a resolver they are refused.

@@ -126,12 +126,11 @@ func (l *loader) previewPrune(ctx context.Context, c *client.Client, keys [][]by
 	return nil
 }
 
-// handleOthers names or deletes the keys that the input lacks. Call it after all puts have succeeded.
-func (l *loader) handleOthers(ctx context.Context, a *app.App, c *client.Client, others []events.KeyInfo,
+// deleteDoomed deletes the result of [loader.selectPrunable]. Call it after all puts have succeeded.
+func (l *loader) deleteDoomed(ctx context.Context, a *app.App, c *client.Client, keys []events.KeyInfo,
 	mustAsk bool) error {
-	keys := l.selectPrunable(others)
 	if len(keys) == 0 {
-		return l.checkPrunable()
+		return nil
 	}
 
 	if mustAsk {
