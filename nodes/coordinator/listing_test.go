@@ -1,0 +1,108 @@
+package coordinator_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+
+	"dht/events"
+	"dht/nodes/coordinator"
+	"dht/nodes/replica"
+)
+
+// list describes what linux lists and counts.
+func (l *ledger) list(r events.Request) string {
+	ask := func(r events.Request) []events.Answer {
+		done := make(chan []events.Answer, 1)
+		l.Nodes["linux"].Do(events.OpKeys, []events.Request{r}, func(answers []events.Answer) { done <- answers })
+		return <-done
+	}
+
+	text := ""
+	page := ask(r)
+	for _, a := range page[:len(page)-1] {
+		text += fmt.Sprintf("%s:%d:%v ", a.Key, a.Bytes, a.Expires != 0)
+		if current := l.get(string(a.Key)); current.Status == events.StatusFound && current.Version != a.Version {
+			l.t.Errorf("%s is listed with the version %v, and has %v", a.Key, a.Version, current.Version)
+		}
+	}
+	return text
+}
+
+// replacing returns changes that create l0, give l1 a longer value and a TTL, and delete m1.
+func (l *ledger) replacing() []coordinator.Change {
+	all := append(l.changes(), coordinator.Change{Read: l.get("l0"), Write: put("l0", "x"), Retried: !l.staged})
+	all[0].Write.Update, all[0].Write.Value = events.UpdateDelete, nil
+	all[1].Write.Value, all[1].Write.TTL = []byte("longer"), 3_600_000
+	all[2].Write.Update, all[2].Write.If = events.UpdateSet, events.IfAbsent
+	return all
+}
+
+// Wherever the committing node stops, a listing has what a get finds.
+func TestListing_LockedKeys(t *testing.T) {
+	for _, staged := range []bool{false, true} {
+		for writes := range 8 {
+			synctest.Test(t, func(t *testing.T) {
+				l := newLedger(t)
+				l.staged = staged
+				err := l.commit(l.replacing(), writes)
+
+				// The first page has only a key that may turn out not to exist.
+				first := l.list(events.Request{Limit: 1, Left: 60_000})
+				got := l.list(events.Request{Left: 60_000})
+				wantFirst, want := "l1:3:false ", "l1:3:false m1:3:false "
+				if err == nil {
+					wantFirst, want = "l0:1:false ", "l0:1:false l1:6:true "
+				}
+				if got != want || first != wantFirst {
+					t.Errorf("staged: %v, after %d writes and %v: got %q and %q, want %q", staged, writes, err, first, got, want)
+				}
+			})
+		}
+	}
+}
+
+func TestListing_CountsNoPendingKey(t *testing.T) {
+	for _, r := range []events.Request{{Head: true, Left: 60_000}, {Head: true, UpTo: []byte("z"), Left: 60_000}} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLedger(t)
+			count := func() (a events.Answer) {
+				done := make(chan events.Answer, 1)
+				l.Nodes["linux"].Do(events.OpKeys, []events.Request{r}, func(answers []events.Answer) { done <- answers[0] })
+				return <-done
+			}
+
+			before := count()
+			_ = l.commit(l.replacing(), 1)
+			if l.Nodes["linux"].Store.Stats().Keys != 3 {
+				t.Fatal("the new key is not locked")
+			}
+			after := count()
+			a, _ := replica.ParseKeySummary(&before)
+			b, _ := replica.ParseKeySummary(&after)
+			if before.Bytes != after.Bytes || a.Checksum != b.Checksum {
+				t.Errorf("got %+v, want %+v", after, before)
+			}
+		})
+	}
+}
+
+// Without time to wait, an owner must not hide a key whose creation may have been acknowledged.
+func TestListing_UndecidedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t)
+		l.staged = true
+		_ = l.commit(l.replacing(), 3)
+
+		done := make(chan []events.Answer, 1)
+		l.Nodes["linux"].Do(events.OpKeys, []events.Request{{Left: 20}}, func(answers []events.Answer) { done <- answers })
+		got := ""
+		for _, a := range <-done {
+			got += fmt.Sprintf("%s:%d ", a.Key, a.Bytes)
+		}
+		if want := "l0:1 l1:3 m1:3 :0 "; got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+		l.get("l0") // ends the transaction
+	})
+}
