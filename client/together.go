@@ -36,8 +36,10 @@ func (c *Client) GetTogether(ctx context.Context, keys [][]byte) []Each {
 	return results
 }
 
-// requestSnapshot has one node read keys, and returns an answer for each. If that node is unresponsive, it tries others.
-func (c *Client) requestSnapshot(ctx context.Context, m *placement.Map, keys [][]byte) (answers []events.Answer, err error) {
+// requestSnapshot has one node read keys, and returns an answer for each. If that node is unresponsive, it tries
+// others.
+func (c *Client) requestSnapshot(ctx context.Context, m *placement.Map, keys [][]byte) (
+	answers []events.Answer, err error) {
 	if len(keys) > events.MaxEntries {
 		return nil, fmt.Errorf("%w: %d keys can be read together, not %d", events.ErrTooLarge, events.MaxEntries, len(keys))
 	}

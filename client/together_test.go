@@ -99,13 +99,17 @@ func TestSnapshot_EntriesFailAlone(t *testing.T) {
 
 	got := ""
 	for _, a := range getOnBus(t, conn, events.Request{Key: linux}, events.Request{Key: mac}, events.Request{Key: android},
-		events.Request{Key: make([]byte, events.MaxKey+1)}, events.Request{Key: linux, Head: true},
-		events.Request{Key: linux, Limit: 2}) {
+		events.Request{Key: make([]byte, events.MaxKey+1)}, events.Request{Key: linux, Head: true}) {
 		got += fmt.Sprintf("[%s %s %d %s]", a.Status, a.Value, a.Bytes, string(a.Code))
 	}
-	want := "[found value 0 ][error  0 owner-offline][absent  0 ][error  0 bad-request][found  5 ][error  5 too-large]"
+	want := "[found value 0 ][error  0 owner-offline][absent  0 ][error  0 bad-request][found  5 ]"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
+	}
+
+	limited := getOnBus(t, conn, events.Request{Key: linux, Limit: 2}, events.Request{Key: android})
+	if a := limited[0]; a.Code != events.ErrTooLarge || a.Bytes != 5 {
+		t.Errorf("with a limit: got %+v", a)
 	}
 
 	r := cl.GetTogether(t.Context(), [][]byte{linux, mac})

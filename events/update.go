@@ -32,9 +32,9 @@ const (
 	// UpdateStep executes a transaction. Value is a message of updates that set, delete or check keys, all of which
 	// must have the same single owner. Only nodes send it.
 	UpdateStep Update = "step"
-	// UpdateCommit carries the message of an [OpCommit] in Value, so that a commit can take the routes of any other write.
-	// Its author and cutoff apply to all entries, and Key only selects the node. It needs [Request.Outcome], and must be
-	// the only entry of its message.
+	// UpdateCommit carries the message of an [OpCommit] in Value, so that a commit can take the routes of any other
+	// write. Its author and cutoff apply to all entries, and Key only selects the node. It needs [Request.Outcome], and
+	// must be the only entry of its message.
 	UpdateCommit Update = "commit"
 )
 

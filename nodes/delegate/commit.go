@@ -14,8 +14,8 @@ import (
 	"dht/nodes/txn"
 )
 
-// Commit is a client's message of [events.OpCommit]. As JSON, it is the message of [tcp.OpExecute]. A node that does not
-// know that form takes it for a transaction without commands, and hands it back.
+// Commit is a client's message of [events.OpCommit]. As JSON, it is the message of [tcp.OpExecute]. A node that does
+// not know that form takes it for a transaction without commands, and hands it back.
 type Commit struct {
 	Terms
 	Message []byte `json:"commit,omitempty"` // as the client has sent it; the receiving node has authorized it

@@ -22,8 +22,8 @@ func (n *nodeUnderMap) listingDeadline(r *events.Request, begun time.Time) time.
 	return begun.Add((*resolver).Deadline(r, begun).Sub(begun) / 2)
 }
 
-// settle calls then once, with keys in which each intent is replaced by the committed value, or is left out. It modifies
-// keys. then may read from the store.
+// settle calls then once, with keys in which each intent is replaced by the committed value, or is left out. It
+// modifies keys. then may read from the store.
 func (n *nodeUnderMap) settle(keys []events.KeyInfo, deadline time.Time, then func([]events.KeyInfo)) {
 	var locked []*events.KeyInfo
 	for i := range keys {
@@ -80,8 +80,8 @@ func (n *nodeUnderMap) guessCommitted(key []byte) events.KeyInfo {
 	}
 
 	if in, ok := parseIntent(&record); ok {
-		// With several copies, or while the key moves, the transaction may have been acknowledged. It is safer to list a
-		// key that does not exist than to hide one from a dump.
+		// With several copies, or while the key moves, the transaction may have been acknowledged. It is safer to list
+		// a key that does not exist than to hide one from a dump.
 		mayBeCommitted := n.replicated() || n.Map.Ordinal(n.index, key) == 0
 		creates := in.Undo.Update == events.UpdateDelete
 		committed := in.State == intent.Committed || creates && mayBeCommitted

@@ -9,7 +9,8 @@ import (
 	"dht/events"
 )
 
-// Resolver is what an owner needs to make listings, and at one copy all requests, wait for an intent. Its methods must not block.
+// Resolver is what an owner needs to make listings, and at one copy all requests, wait for an intent. Its methods
+// must not block.
 type Resolver interface {
 	// Schedule calls f after d, never on the caller's goroutine.
 	Schedule(d time.Duration, f func())

@@ -130,7 +130,7 @@ func (l *loader) previewPrune(ctx context.Context, c *client.Client, keys [][]by
 func (l *loader) deleteDoomed(ctx context.Context, a *app.App, c *client.Client, keys []events.KeyInfo,
 	mustAsk bool) error {
 	if len(keys) == 0 {
-		return nil
+		return l.checkPrunable()
 	}
 
 	if mustAsk {

@@ -30,7 +30,7 @@ func TestPrune_RefusesWhatCouldDeleteTooMuch(t *testing.T) {
 
 	for name, l := range map[string]loader{"has gaps": {items: 1, hasGaps: true}, "is empty": {}} {
 		l.prune = true
-		err := l.handleOthers(t.Context(), nil, nil, []events.KeyInfo{{Key: []byte("A")}}, false)
+		err := l.deleteDoomed(t.Context(), nil, nil, l.selectPrunable([]events.KeyInfo{{Key: []byte("A")}}), false)
 		if !errors.Is(err, events.ErrRefused) {
 			t.Errorf("an input that %s: got %v, want ErrRefused", name, err)
 		}
@@ -100,7 +100,7 @@ func TestPrune_AsksWithoutHistory(t *testing.T) {
 
 	l := loader{prune: true, items: 1}
 	declines := &app.App{Prompter: func(string, bool) (string, error) { return "n", nil }}
-	err := l.handleOthers(t.Context(), declines, nil, []events.KeyInfo{{Key: []byte("A")}}, true)
+	err := l.deleteDoomed(t.Context(), declines, nil, l.selectPrunable([]events.KeyInfo{{Key: []byte("A")}}), true)
 	if !errors.Is(err, events.ErrRefused) {
 		t.Errorf("after the user has declined: got %v, want ErrRefused", err)
 	}

@@ -13,8 +13,8 @@ import (
 	"dht/events"
 )
 
-// A dump reads each key at another moment, so it may have half of an edit. A program must get the keys of one moment, also
-// beside a key that changes all the time:
+// A dump reads each key at another moment, so it may have half of an edit. A program must get the keys of one moment,
+// also beside a key that changes all the time:
 //
 //  1. Dump the keys.
 //  2. List them again. If some have changed, read those together, and repeat this step for the others.
@@ -112,7 +112,8 @@ func findChanged(ctx context.Context, c *client.Client, prefix []byte, items map
 }
 
 // readTogether updates the given keys in items, to their values at one moment.
-func readTogether(ctx context.Context, c *client.Client, names map[string]bool, items map[string]client.Item) (err error) {
+func readTogether(ctx context.Context, c *client.Client, names map[string]bool,
+	items map[string]client.Item) (err error) {
 	var keys [][]byte
 	for name := range names {
 		keys = append(keys, []byte(name))

@@ -12,7 +12,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// Each edit gives ten variables one number, and replaces a key with that number in its name. Two counters keep changing.
+// Each edit gives ten variables one number, and replaces a key with that number in its name. Two counters keep
+// changing.
 func TestReadPrefix_HasWholeEdits(t *testing.T) {
 	c := dhttest.NewCluster(t, 3, dhttest.Copies(1)).Client()
 	edit := func(n int) error {
