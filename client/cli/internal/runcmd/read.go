@@ -19,7 +19,8 @@ import (
 //  1. Dump the keys.
 //  2. List them again. If some have changed, read those together, and repeat this step for the others.
 //
-// The others have then been the same from before that read until after it.
+// The others have then been the same from before that read until after it, unless one was created and deleted again
+// meanwhile.
 
 // maxRounds ends the search for one moment, because a folder may keep getting new keys.
 const maxRounds = 10

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"dht/client"
@@ -12,14 +13,16 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// Each edit gives ten variables one number, and replaces a key with that number in its name. Two counters keep
-// changing.
+// Each edit gives eleven variables one number. During each read, an edit also replaces one of them by a new key. Two
+// counters keep changing.
 func TestReadPrefix_HasWholeEdits(t *testing.T) {
 	c := dhttest.NewCluster(t, 3, dhttest.Copies(1)).Client()
+	var reads atomic.Int64
 	edit := func(n int) error {
+		current := reads.Load() % 2
 		entries := []client.Entry{
-			client.DeleteEntry(fmt.Appendf(nil, "app/ONLY%d", (n+1)%2)),
-			client.PutEntry(fmt.Appendf(nil, "app/ONLY%d", n%2), fmt.Append(nil, n)),
+			client.DeleteEntry(fmt.Appendf(nil, "app/ONLY%d", 1-current)),
+			client.PutEntry(fmt.Appendf(nil, "app/ONLY%d", current), fmt.Append(nil, n)),
 		}
 		for i := range 10 {
 			entries = append(entries, client.PutEntry(fmt.Appendf(nil, "app/V%d", i), fmt.Append(nil, n)))
@@ -48,6 +51,7 @@ func TestReadPrefix_HasWholeEdits(t *testing.T) {
 	})
 
 	for range needs.Many(50) {
+		reads.Add(1)
 		counts := map[string]int{} // by value
 		err := readPrefix(ctx, c, "app/", func(item client.Item) error {
 			if !strings.HasPrefix(string(item.Key), "app/COUNT") {
