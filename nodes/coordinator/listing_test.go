@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"dht/events"
 	"dht/nodes/coordinator"
@@ -105,5 +106,22 @@ func TestListing_UndecidedKeys(t *testing.T) {
 			t.Errorf("got %q, want %q", got, want)
 		}
 		l.get("l0") // ends the transaction
+	})
+}
+
+// A listing neither waits for a transaction that is still locking its keys, nor aborts it.
+func TestListing_SparesAPendingTransaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t)
+		_ = l.commit(l.replacing(), 3)
+
+		begun := time.Now()
+		done := make(chan []events.Answer, 1)
+		l.Nodes["linux"].Do(events.OpKeys, []events.Request{{}}, func(answers []events.Answer) { done <- answers })
+		page := <-done
+		synctest.Wait()
+		if primary, _ := l.Nodes["linux"].Store.Get([]byte("l0")); len(page) != 3 || !primary.IsIntent() || time.Since(begun) > 0 {
+			t.Errorf("got %+v after %v, and the primary is %+v", page, time.Since(begun), primary)
+		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"dht/nodes/coordinator"
 	"dht/nodes/delegate"
 	"dht/nodes/nodetest"
+	"dht/nodes/nodetest/needs"
 	"dht/nodes/paxos"
 	"dht/nodes/redis/redistest"
 	"dht/nodes/replica"
@@ -82,14 +83,18 @@ func TestDelegateCommit_RunsWhereItsContendedKeyIs(t *testing.T) {
 			}
 
 			c.mu.Lock()
-			defer c.mu.Unlock()
 			ranHere := strings.Contains(strings.Join(c.touched, ""), "l") // linux coordinates such keys
 			if ranHere == tt.delegated {
 				t.Errorf("android has sent requests for %q; want delegated = %t", c.touched, tt.delegated)
 			}
-			if tt.want == "stored" && !slices.Contains(c.authors, committersAuthor) {
-				t.Errorf("the writes have the authors %q, want %q", c.authors, committersAuthor)
-			}
+			c.mu.Unlock()
+
+			// The values are written when the keys are released, which may be after the reply.
+			needs.Until(t, "a write has the commit's author", func() bool {
+				c.mu.Lock()
+				defer c.mu.Unlock()
+				return tt.want != "stored" || slices.Contains(c.authors, committersAuthor)
+			})
 		})
 	}
 }

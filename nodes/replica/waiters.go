@@ -22,6 +22,9 @@ type Resolver interface {
 	HasAnswered(node string, since time.Time) bool
 	// Resolve completes or aborts the transactions that lock keys, in the background.
 	Resolve(keys ...[]byte)
+	// AwaitCommitted waits for the end of a transaction, unless that has not committed yet. It calls reply once, within
+	// the given time.
+	AwaitCommitted(id events.Version, primary []byte, within time.Duration, reply func(Outlook))
 	// Head completes a get without the value. It calls reply once, within the given time.
 	Head(key []byte, within time.Duration, reply func(events.Answer, error))
 }
