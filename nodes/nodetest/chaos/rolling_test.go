@@ -3,6 +3,7 @@
 package chaos_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"dht/client"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
@@ -46,13 +48,36 @@ func (c *cluster) restartEach(begun time.Time) (restarts []fault) {
 
 // restartGently restarts one node, after a period without faults.
 func (c *cluster) restartGently(i int, begun time.Time) fault {
+	observer := c.client()
+	defer observer.Close()
 	pause(c.t.Context(), restartInterval)
+
 	restart := fault{what: name(i) + " is restarted", from: time.Since(begun)}
 	c.stop(i, syscall.SIGTERM)
 	c.start(i)
 	c.awaitReady(i)
+	c.awaitNoticed(observer, i)
 	restart.to = time.Since(begun)
 	return restart
+}
+
+// awaitNoticed waits until every node counts node i as up. Until then its keys have two coordinators, whose writes of
+// one key race.
+func (c *cluster) awaitNoticed(observer *client.Client, i int) {
+	missesIt := func(n client.NodeStatus) bool {
+		hasNoLink := slices.ContainsFunc(n.Info.Links, func(l events.Link) bool {
+			return l.To == name(i) && l.State == events.LinkDown
+		})
+		return n.Up && (hasNoLink || slices.Contains(n.Info.Down, name(i)))
+	}
+
+	noticed := eventually(c.t, startTimeout, func(ctx context.Context) bool {
+		all, err := observer.Status(ctx)
+		return err == nil && !slices.ContainsFunc(all, missesIt)
+	})
+	if !noticed {
+		c.t.Errorf("some node still counts %s as down", name(i))
+	}
 }
 
 // checkFailures checks that requests failed only during a restart, and that only the stopped node's keys were
