@@ -74,6 +74,7 @@ func TestListing_CountsNoPendingKey(t *testing.T) {
 				return <-done
 			}
 
+			synctest.Wait() // linux may not have been in the quorum of the first puts
 			before := count()
 			_ = l.commit(l.replacing(), 1)
 			if l.Nodes["linux"].Store.Stats().Keys != 3 {
