@@ -30,7 +30,7 @@ The standard ~go_*~ and ~process_*~ metrics of the Prometheus Go client are expo
 
 | label | values |
 |---|---|
-| ~op~ | the operation, such as ~get~, ~put~ or ~delete~ |
+| ~op~ | the operation, such as ~get~, ~put~ or ~delete~. A transaction counts once, as ~commit~, on the node that runs it |
 | ~status~ | the node's reply, such as ~stored~, ~not-stored~, ~found~ or ~absent~ |
 | ~path~ | ~route~ between embedded NATS servers, ~nats~ to an external server, ~tcp~ directly to another node |
 | ~state~ | ~up~, ~down~, or ~idle~ if the connection has not been needed yet |
