@@ -162,3 +162,20 @@ func TestUsers_SharingNamesOnlyThoseWhoMayUseTheKey(t *testing.T) {
 		}
 	}
 }
+
+// The node that gets a relayed commit trusts its sender, and no longer knows the user.
+func TestUser_CheckMessage_ChecksTheEntriesOfACommit(t *testing.T) {
+	for entry, want := range map[string]error{
+		`{"key":"alice/b","update":"delete"}`:            nil,
+		`{"key":"bob/b","update":"delete"}`:              events.ErrPermission,
+		`{"key":"bob/b","update":"check","if":"absent"}`: events.ErrPermission,
+		`{"update":"delete"}`:                            events.ErrPermission,
+		`no entry`:                                       events.ErrBadRequest,
+	} {
+		commit := events.Request{Key: []byte("alice/a"), Update: events.UpdateCommit, Outcome: true, Value: []byte(entry)}
+		_, err := limited(access.Writer).CheckMessage(events.OpUpdate, events.AppendRequests(nil, commit))
+		if !errors.Is(err, want) {
+			t.Errorf("%s: got %v, want %v", entry, err, want)
+		}
+	}
+}

@@ -36,16 +36,12 @@ const (
 	commitOverhead = 32 << 10
 )
 
-// StartCarried is like [Delegator.Start] for an [events.UpdateCommit] that user has been allowed to send. It checks the
-// keys of the entries.
+// StartCarried is like [Delegator.Start] for an [events.UpdateCommit] that has passed [access.User.Check].
 func (d *Delegator) StartCarried(r *events.Request, user *access.User, running *sync.WaitGroup,
 	reply func(events.Answer)) {
 	c := Commit{Tenant: user.Tenant(), Author: r.Author, Cutoff: r.Cutoff, Route: r.Route, Message: r.Value}
 	entries, err := events.DecodeRequestsOf(events.OpCommit, r.Value)
-	if err == nil {
-		err = cmp.Or(r.CheckValue(), user.Check(events.OpCommit, entries))
-	}
-	if err != nil {
+	if err := cmp.Or(r.CheckValue(), err); err != nil {
 		reply(d.Refuse(c.Terms, r.Key, err))
 		return
 	}
