@@ -205,7 +205,8 @@ func TestCommit_ByEachRoute(t *testing.T) {
 		commits.Wait()
 
 		total += callers
-		if gotA, gotB := c.get(cl, string(a)), c.get(cl, string(b)); gotA != fmt.Sprint(total) || gotB != fmt.Sprint(-total) {
+		gotA, gotB := c.get(cl, string(a)), c.get(cl, string(b))
+		if gotA != fmt.Sprint(total) || gotB != fmt.Sprint(-total) {
 			t.Errorf("%s: got %s and %s after %d commits", route, gotA, gotB, total)
 		}
 
@@ -237,7 +238,8 @@ func TestCommit_ReplacesNoLaterWrite(t *testing.T) {
 
 		// The condition lets the test capture a message that has had no effect.
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		_ = cl.Commit(ctx, client.PutEntry([]byte("price"), []byte("old")), client.CheckEntry([]byte("go"), client.IfPresent()))
+		_ = cl.Commit(ctx, client.PutEntry([]byte("price"), []byte("old")),
+			client.CheckEntry([]byte("go"), client.IfPresent()))
 		<-ctx.Done()
 		cancel()
 		delayed, err := sent.NextMsg(needs.Patience)
@@ -373,7 +375,8 @@ func TestMirror_SeesItsOwnCommits(t *testing.T) {
 			}
 
 			mirrored, _ := m.Item(text)
-			if stored, _ := cl.Get(t.Context(), text); mirrored.Version != stored.Version || mirrored.Expires != stored.Expires {
+			stored, _ := cl.Get(t.Context(), text)
+			if mirrored.Version != stored.Version || mirrored.Expires != stored.Expires {
 				t.Fatalf("copies = %v: the mirror has %+v, and the cluster %+v", copies, mirrored, stored)
 			}
 		}

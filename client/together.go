@@ -41,7 +41,8 @@ func (c *Client) GetTogether(ctx context.Context, keys [][]byte) []Each {
 func (c *Client) requestSnapshot(ctx context.Context, m *placement.Map, keys [][]byte) (
 	answers []events.Answer, err error) {
 	if len(keys) > events.MaxEntries {
-		return nil, fmt.Errorf("%w: %d keys can be read together, not %d", events.ErrTooLarge, events.MaxEntries, len(keys))
+		return nil, fmt.Errorf("%w: %d keys can be read together, not %d",
+			events.ErrTooLarge, events.MaxEntries, len(keys))
 	}
 
 	gets := requestsFor(keys)
@@ -52,7 +53,9 @@ func (c *Client) requestSnapshot(ctx context.Context, m *placement.Map, keys [][
 		if len(answers) == 1 && answers[0].Code != "" {
 			answers = slices.Repeat(answers, len(keys))
 		}
-		isPartial := func(a events.Answer) bool { return a.Status == events.StatusLeft || !isAnswerTo(events.OpGet, &a) }
+		isPartial := func(a events.Answer) bool {
+			return a.Status == events.StatusLeft || !isAnswerTo(events.OpGet, &a)
+		}
 		return len(answers) == len(keys) && !slices.ContainsFunc(answers, isPartial)
 	}
 

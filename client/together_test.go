@@ -40,7 +40,8 @@ func TestSnapshot_SeesNoHalfOfACommit(t *testing.T) {
 		keys := [][]byte{a, b, d}
 
 		readers := map[string]func() [][]byte{"dht.any.get": func() (values [][]byte) {
-			for _, answer := range getOnBus(t, conn, events.Request{Key: a}, events.Request{Key: b}, events.Request{Key: d}) {
+			gets := []events.Request{{Key: a}, {Key: b}, {Key: d}}
+			for _, answer := range getOnBus(t, conn, gets...) {
 				values = append(values, answer.Value)
 			}
 			return values
@@ -98,8 +99,10 @@ func TestSnapshot_EntriesFailAlone(t *testing.T) {
 	defer conn.Close()
 
 	got := ""
-	for _, a := range getOnBus(t, conn, events.Request{Key: linux}, events.Request{Key: mac}, events.Request{Key: android},
-		events.Request{Key: make([]byte, events.MaxKey+1)}, events.Request{Key: linux, Head: true}) {
+	gets := []events.Request{
+		{Key: linux}, {Key: mac}, {Key: android}, {Key: make([]byte, events.MaxKey+1)}, {Key: linux, Head: true},
+	}
+	for _, a := range getOnBus(t, conn, gets...) {
 		got += fmt.Sprintf("[%s %s %d %s]", a.Status, a.Value, a.Bytes, string(a.Code))
 	}
 	want := "[found value 0 ][error  0 owner-offline][absent  0 ][error  0 bad-request][found  5 ]"

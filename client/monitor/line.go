@@ -22,13 +22,15 @@ type Line struct {
 	Bytes   int64 // size of the value
 	Expires int64 // Unix milliseconds; 0 means never
 	Answers []Answer
-	Commit  *events.CommitSummary // of a transaction, whose Key is its first, and whose answer is from the node that ran it
-	Outcome events.Status         // of the request as a whole; empty if the answers do not show it
-	Cause   string                // why the request has failed, if it has
-	Took    time.Duration         // from the request to its last answer; at least the longest Took of Answers
-	Detail  string                // an event's detail, a decoding error, or the cause of a loss
-	Lost    int64                 // number of messages or lines lost
-	Caveat  bool                  // the note describes how the monitor works, and reports nothing that has happened
+	Outcome events.Status // of the request as a whole; empty if the answers do not show it
+	Cause   string        // why the request has failed, if it has
+	Took    time.Duration // from the request to its last answer; at least the longest Took of Answers
+	Detail  string        // an event's detail, a decoding error, or the cause of a loss
+	Lost    int64         // number of messages or lines lost
+	Caveat  bool          // the note describes how the monitor works, and reports nothing that has happened
+
+	// Commit is set for a transaction. Key is then its first key, and the answer is from the node that has run it.
+	Commit *events.CommitSummary
 }
 
 // Answer is one node's report of how it has handled a request.

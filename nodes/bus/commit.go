@@ -22,7 +22,8 @@ func (s *Server) handleCommit(op events.Op, m *nats.Msg) {
 	begun := time.Now()
 	entries, err := s.admitAny(nil, op, m)
 	if err != nil {
-		s.respondAny(op, m, []events.Answer{s.delegator.Refuse(delegate.Terms{Route: events.RouteAny}, nil, err)}, begun)
+		refusal := s.delegator.Refuse(delegate.Terms{Route: events.RouteAny}, nil, err)
+		s.respondAny(op, m, []events.Answer{refusal}, begun)
 		return
 	}
 

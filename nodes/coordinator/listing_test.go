@@ -14,14 +14,8 @@ import (
 
 // page describes the keys that linux lists.
 func (l *ledger) page(r events.Request) string {
-	ask := func(r events.Request) []events.Answer {
-		done := make(chan []events.Answer, 1)
-		l.Nodes["linux"].Do(events.OpKeys, []events.Request{r}, func(answers []events.Answer) { done <- answers })
-		return <-done
-	}
-
 	text := ""
-	page := ask(r)
+	page := l.ask("linux", events.OpKeys, r)()
 	for _, a := range page[:len(page)-1] {
 		text += fmt.Sprintf("%s:%d:%v ", a.Key, a.Bytes, a.Expires != 0)
 		if current := l.get(string(a.Key)); current.Status == events.StatusFound && current.Version != a.Version {
@@ -57,7 +51,8 @@ func TestListing_LockedKeys(t *testing.T) {
 					want = "l0:1:false l1:6:true "
 				}
 				if got != want || first == "" || !strings.HasPrefix(want, first) {
-					t.Errorf("staged: %v, after %d writes and %v: got %q and %q, want %q", staged, writes, err, first, got, want)
+					t.Errorf("staged: %v, after %d writes and %v: got %q and %q, want %q",
+						staged, writes, err, first, got, want)
 				}
 			})
 		}
@@ -68,11 +63,7 @@ func TestListing_CountsNoPendingKey(t *testing.T) {
 	for _, r := range []events.Request{{Head: true, Left: 60_000}, {Head: true, UpTo: []byte("z"), Left: 60_000}} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newLedger(t)
-			count := func() (a events.Answer) {
-				done := make(chan events.Answer, 1)
-				l.Nodes["linux"].Do(events.OpKeys, []events.Request{r}, func(answers []events.Answer) { done <- answers[0] })
-				return <-done
-			}
+			count := func() events.Answer { return l.ask("linux", events.OpKeys, r)()[0] }
 
 			synctest.Wait() // linux may not have been in the quorum of the first puts
 			before := count()
@@ -97,10 +88,8 @@ func TestListing_UndecidedKeys(t *testing.T) {
 		l.staged = true
 		_ = l.commit(l.replacing(), 3)
 
-		done := make(chan []events.Answer, 1)
-		l.Nodes["linux"].Do(events.OpKeys, []events.Request{{Left: 20}}, func(answers []events.Answer) { done <- answers })
 		got := ""
-		for _, a := range <-done {
+		for _, a := range l.ask("linux", events.OpKeys, events.Request{Left: 20})() {
 			got += fmt.Sprintf("%s:%d ", a.Key, a.Bytes)
 		}
 		if want := "l0:1 l1:3 m1:3 :0 "; got != want {
@@ -117,11 +106,10 @@ func TestListing_SparesAPendingTransaction(t *testing.T) {
 		_ = l.commit(l.replacing(), 3)
 
 		begun := time.Now()
-		done := make(chan []events.Answer, 1)
-		l.Nodes["linux"].Do(events.OpKeys, []events.Request{{}}, func(answers []events.Answer) { done <- answers })
-		page := <-done
+		page := l.ask("linux", events.OpKeys, events.Request{})()
 		synctest.Wait()
-		if primary, _ := l.Nodes["linux"].Store.Get([]byte("l0")); len(page) != 3 || !primary.IsIntent() || time.Since(begun) > 0 {
+		primary, _ := l.Nodes["linux"].Store.Get([]byte("l0"))
+		if len(page) != 3 || !primary.IsIntent() || time.Since(begun) > 0 {
 			t.Errorf("got %+v after %v, and the primary is %+v", page, time.Since(begun), primary)
 		}
 	})

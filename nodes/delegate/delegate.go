@@ -65,7 +65,8 @@ func (d *Delegator) Send(target string, t Transaction) (reply []byte, err error)
 
 	// A request that was sent may have been executed. It must not be repeated unless it only reads.
 	if isAnswerLost(err) && !t.IsReadOnly {
-		err = fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w", events.ErrUnknown, target, err)
+		err = fmt.Errorf("%w: %s does not answer, the transaction may have been applied: %w",
+			events.ErrUnknown, target, err)
 		d.Transactions.ReportFailure(&txn.Txn{Keys: [][]byte{t.FirstKey}, Name: t.Name, Route: t.Route}, err)
 		return nil, err
 	}

@@ -14,9 +14,9 @@ import (
 // omit it if it has none. An owner cannot tell from its own intent which value that is: the transaction may have been
 // acknowledged already. So it finds out in two steps:
 //
-//  1. For each transaction, it awaits the end, unless the primary shows that there has been no commit yet. A get of each
-//     key would do too, but thousands of waiting gets would starve a large transaction, or abort it.
-//  2. It reads its own records again. A key that still has the intent of a transaction that has ended needs a get.
+//  1. It waits for each transaction to finish, unless the primary shows that there has been no commit yet. A get of
+//     each key would do too, but thousands of waiting gets would starve a large transaction, or abort it.
+//  2. It reads its own records again. A key that still has the intent of a finished transaction needs a get.
 
 // listingDeadline returns until when a listing waits for locked keys. It leaves half of the time for the reply.
 func (n *nodeUnderMap) listingDeadline(r *events.Request, begun time.Time) time.Time {

@@ -35,7 +35,7 @@ func (m *Manager) ReportFailure(t *Txn, err error) {
 	m.report(t)
 }
 
-// report counts and shows t, which has ended, unless its caller is going to repeat it.
+// report counts and shows the finished transaction t, unless its caller is going to repeat it.
 func (m *Manager) report(t *Txn) {
 	if errors.Is(t.err, ErrAbandoned) || t.err != nil && t.IsRepeated != nil && t.IsRepeated(t.err) {
 		return

@@ -19,7 +19,8 @@ func TestAudience_Commit(t *testing.T) {
 		{"bob/b", "", false},
 		{"alice/b", `"bob/b" is locked`, false},
 	} {
-		line := monitor.Line{Op: events.OpCommit, Key: []byte("alice/a"), Cause: tt.cause, Commit: &events.CommitSummary{}}
+		line := monitor.Line{Op: events.OpCommit, Key: []byte("alice/a"), Cause: tt.cause}
+		line.Commit = &events.CommitSummary{}
 		line.Commit.Add([]byte(tt.second), events.StatusStored)
 		if a := audienceOf(line); a.includes(alice) != tt.want || !a.includes(nil) {
 			t.Errorf("%+v: alice sees it: %v, an admin: %v", tt, a.includes(alice), a.includes(nil))
