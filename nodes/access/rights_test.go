@@ -163,6 +163,13 @@ func TestUsers_SharingNamesOnlyThoseWhoMayUseTheKey(t *testing.T) {
 	}
 }
 
+func TestUser_Check_RefusesInnerRequests(t *testing.T) {
+	hidden := []events.Request{{Key: []byte("alice/a"), Route: events.RouteInner}}
+	if err := limited(access.Writer).Check(events.OpPut, hidden); !errors.Is(err, events.ErrPermission) {
+		t.Errorf("a put that monitors would not show: got %v, want it refused", err)
+	}
+}
+
 // The node that gets a relayed commit trusts its sender, and no longer knows the user.
 func TestUser_CheckMessage_ChecksTheEntriesOfACommit(t *testing.T) {
 	for entry, want := range map[string]error{

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/intent"
 	"dht/nodes/coordinator"
 	"dht/nodes/replica"
 )
@@ -74,7 +75,7 @@ func TestListing_CountsNoPendingKey(t *testing.T) {
 			after := count()
 			a, _ := replica.ParseKeySummary(&before)
 			b, _ := replica.ParseKeySummary(&after)
-			if before.Bytes != after.Bytes || a.Checksum != b.Checksum {
+			if r.UpTo == nil && before.Bytes != 2 || before.Bytes != after.Bytes || a.Checksum != b.Checksum {
 				t.Errorf("got %+v, want %+v", after, before)
 			}
 		})
@@ -86,7 +87,7 @@ func TestListing_UndecidedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newLedger(t)
 		l.staged = true
-		_ = l.commit(l.replacing(), 3)
+		_ = l.commit(l.replacing(), stagedAfter)
 
 		got := ""
 		for _, a := range l.ask("linux", events.OpKeys, events.Request{Left: 20})() {
@@ -111,6 +112,28 @@ func TestListing_SparesAPendingTransaction(t *testing.T) {
 		primary, _ := l.Nodes["linux"].Store.Get([]byte("l0"))
 		if len(page) != 3 || !primary.IsIntent() || time.Since(begun) > 0 {
 			t.Errorf("got %+v after %v, and the primary is %+v", page, time.Since(begun), primary)
+		}
+	})
+}
+
+// The intents of an aborted transaction may outlast its primary.
+func TestListing_LeftoverIntents(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLedger(t)
+		old := l.get("l1")
+		for key, undo := range map[string]events.Request{
+			"l1": {Update: events.UpdateSet, Value: old.Value, Written: old.Version},
+			"l2": {Update: events.UpdateDelete, Written: old.Version},
+		} {
+			in := intent.Intent{Transaction: old.Version, State: intent.Pending, Primary: []byte("l0"), Undo: undo}
+			in.Redo = events.Request{Update: events.UpdateSet, Value: []byte("aborted")}
+			l.do(events.OpUpdate, events.Request{Key: []byte(key), Update: events.UpdateSet, Value: in.Encode(),
+				Expires: events.IntentExpires, Raw: true})
+		}
+		synctest.Wait()
+
+		if got, want := l.page(events.Request{Left: 60_000}), "l1:3:false m1:3:false "; got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	})
 }

@@ -1,7 +1,9 @@
 package delegate
 
 import (
+	"sync"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/coordinator"
@@ -26,5 +28,26 @@ func TestRun_KeepsTheTenant(t *testing.T) {
 	answer, err := d.run(Terms{Tenant: "shop"}, commit)
 	if err != nil || answer.Status != events.StatusStored || commit.Tenant != "shop" {
 		t.Errorf("got %q, %v for the tenant %q", answer.Status, err, commit.Tenant)
+	}
+}
+
+// A commit without a deadline may have waited in a buffer while the node was paused.
+func TestStart_RefusesACommitAfterAPause(t *testing.T) {
+	cluster := nodetest.NewCluster(t, nodetest.Three(1, 1))
+	node := cluster.Nodes["linux"]
+	noPeer := func(string) peers.Peer { return nil } // linux owns the key
+	c := coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Peer: noPeer})
+	d := &Delegator{Coordinator: c, Transactions: txn.NewManager(c)}
+
+	node.Cutoffs.Tick(time.Second)
+	cluster.Advance(time.Minute)
+
+	var running sync.WaitGroup
+	var answer events.Answer
+	entries := []events.Request{{Key: []byte("l"), Update: events.UpdateSet}}
+	d.Start(Commit{}, entries, &running, func(a events.Answer) { answer = a })
+	running.Wait()
+	if answer.Code != events.ErrLate {
+		t.Errorf("got %+v, want it refused as late", answer)
 	}
 }

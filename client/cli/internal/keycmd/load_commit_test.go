@@ -1,6 +1,7 @@
 package keycmd
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"testing"
@@ -75,5 +76,29 @@ func TestFitsOneCommit(t *testing.T) {
 		if got := fitsOneCommit(tt.puts, make([]events.KeyInfo, tt.deletes)); got != tt.want {
 			t.Errorf("%s: got %v", name, got)
 		}
+	}
+}
+
+// An input that fails halfway is no whole edit, and must not make --prune delete its other keys.
+func TestApplyUpdate_InputFails(t *testing.T) {
+	c := dhttest.NewCluster(t, 1).Client()
+	if _, err := c.Put(t.Context(), []byte("app/LAST"), nil); err != nil {
+		t.Fatal(err)
+	}
+	l := &loader{into: "app/", prune: true, kind: "file", items: 1}
+	before, err := l.list(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	in := input{close: func() {}, items: func(yield func(client.Item, error) bool) {
+		if yield(client.Item{Key: []byte("app/FIRST")}, nil) {
+			yield(client.Item{}, io.ErrUnexpectedEOF)
+		}
+	}}
+	a := &app.App{Err: new(term.Terminal).WithWriter(io.Discard)}
+	_, err = l.applyUpdate(t.Context(), a, c, in, &before, false)
+	if _, kept := c.Get(t.Context(), []byte("app/LAST")); !errors.Is(err, io.ErrUnexpectedEOF) || kept != nil {
+		t.Errorf("got %v, and for the other key %v", err, kept)
 	}
 }
