@@ -3,6 +3,7 @@ package delegate
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"dht/events"
@@ -33,21 +34,22 @@ func TestRun_KeepsTheTenant(t *testing.T) {
 
 // A commit without a deadline may have waited in a buffer while the node was paused.
 func TestStart_RefusesACommitAfterAPause(t *testing.T) {
-	cluster := nodetest.NewCluster(t, nodetest.Three(1, 1))
-	node := cluster.Nodes["linux"]
-	noPeer := func(string) peers.Peer { return nil } // linux owns the key
-	c := coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Peer: noPeer})
-	d := &Delegator{Coordinator: c, Transactions: txn.NewManager(c)}
+	synctest.Test(t, func(t *testing.T) {
+		node := nodetest.NewCluster(t, nodetest.Three(1, 1)).Nodes["linux"]
+		noPeer := func(string) peers.Peer { return nil } // linux owns the key
+		c := coordinator.New(coordinator.Options{Context: t.Context(), Node: node, Peer: noPeer})
+		d := &Delegator{Coordinator: c, Transactions: txn.NewManager(c)}
 
-	node.Cutoffs.Tick(time.Second)
-	cluster.Advance(time.Minute)
+		node.Cutoffs.Tick(time.Second)
+		time.Sleep(time.Minute) // in virtual time
 
-	var running sync.WaitGroup
-	var answer events.Answer
-	entries := []events.Request{{Key: []byte("l"), Update: events.UpdateSet}}
-	d.Start(Commit{}, entries, &running, func(a events.Answer) { answer = a })
-	running.Wait()
-	if answer.Code != events.ErrLate {
-		t.Errorf("got %+v, want it refused as late", answer)
-	}
+		var running sync.WaitGroup
+		var answer events.Answer
+		entries := []events.Request{{Key: []byte("l"), Update: events.UpdateSet}}
+		d.Start(Commit{}, entries, &running, func(a events.Answer) { answer = a })
+		running.Wait()
+		if answer.Code != events.ErrLate {
+			t.Errorf("got %+v, want it refused as late", answer)
+		}
+	})
 }

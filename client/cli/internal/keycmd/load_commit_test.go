@@ -102,3 +102,25 @@ func TestApplyUpdate_InputFails(t *testing.T) {
 		t.Errorf("got %v, and for the other key %v", err, kept)
 	}
 }
+
+// A commit would replace the keys that --missing spares.
+func TestApplyUpdate_Missing(t *testing.T) {
+	c := dhttest.NewCluster(t, 1).Client()
+	if _, err := c.Put(t.Context(), []byte("app/A"), []byte("kept")); err != nil {
+		t.Fatal(err)
+	}
+	l := &loader{into: "app/", missing: true, kind: "file", items: 2}
+	before, err := l.list(t.Context(), c)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	in := input{close: func() {}, items: func(yield func(client.Item, error) bool) {
+		_ = yield(client.Item{Key: []byte("app/A")}, nil) && yield(client.Item{Key: []byte("app/B")}, nil)
+	}}
+	a := &app.App{Err: new(term.Terminal).WithWriter(io.Discard)}
+	_, err = l.applyUpdate(t.Context(), a, c, in, &before, false)
+	if r, _ := c.Get(t.Context(), []byte("app/A")); err != nil || string(r.Value) != "kept" {
+		t.Errorf("got %q after %v", r.Value, err)
+	}
+}
