@@ -26,6 +26,7 @@ func findExpiring(ctx context.Context, c *client.Client, to time.Time, prefix []
 	}
 	o.Keys = nil
 	o.Prefix = prefix
+	o.Partial = true // these plans only find keys
 
 	// Plan the restore without and then with the keys that have a TTL. The difference is those keys.
 	lasting, err := prepareBounded(ctx, c, to, o)

@@ -41,13 +41,14 @@ func hashID(name []byte) string {
 	return fmt.Sprintf("%x", sum[:5])
 }
 
-// authorOf returns the author of a record, from the first node that knows it. A node does not know the author if it got
-// the record by repair, or has lost the author in a crash.
-func authorOf(record []nodeLine) (author events.Author) {
+// authorOf returns the author of a record and its transaction, from the first node that knows them. A node does not
+// know them if it got the record by repair, or has lost them in a crash.
+func authorOf(record []nodeLine) (events.Author, events.Transaction) {
+	var author events.Author
 	for _, l := range record {
 		author = cmp.Or(author, l.Author)
 	}
-	return author
+	return author.CutTransaction()
 }
 
 // commonAuthor returns the author of all changes, or just their login if they come from several connections.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"dht/events"
 	"dht/nodes/history"
 )
 
@@ -180,8 +181,12 @@ func compareCrowds(a, b *history.Line) int {
 	kind := func(l *history.Line) int {
 		return slices.Index([]bool{l.Deleted, l.IsIntent(), l.Expires != 0}, true)
 	}
+	author := func(l *history.Line) events.Author {
+		plain, _ := l.Author.CutTransaction()
+		return plain
+	}
 	return cmp.Or(cmp.Compare(a.Latest, b.Latest), cmp.Compare(a.Earliest, b.Earliest), cmp.Compare(kind(a), kind(b)),
-		cmp.Compare(a.Author, b.Author))
+		cmp.Compare(author(a), author(b)))
 }
 
 // splitCrowd splits sorted lines between the neighbouring keys that have the shortest common prefix. A key that is

@@ -2,7 +2,7 @@
 
 import * as api from './api.js'
 import { textDiff } from './diff.js'
-import { byId, el, keyName, setText } from './dom.js'
+import { button, byId, el, keyName, setText } from './dom.js'
 import { headline } from './outcome.js'
 import { actionOf, historyFailure, partsOf, subject } from './recent.js'
 import { date, fromBase64, keyOf, legible, listed, number, plainText, plural, span, toBase64 } from './words.js'
@@ -30,6 +30,7 @@ export class RestoreDialog {
   #request // the AbortController of the last such request
   #preview // the one that is shown, until it is confirmed
   #suggested = 0 // the time before a folder's last change, which is more precise than the input
+  #consent = {} // overwrite or partial, once the user has chosen one for a transaction
   #applying = false
   #typing
 
@@ -55,7 +56,7 @@ export class RestoreDialog {
   // undo previews the reversal of a mistake, or of a single change.
   undo(change) {
     const field = change.changes ? 'mistake' : 'undo'
-    this.#selection = () => ({ [field]: change, expiring: byId('restore-expiring').checked })
+    this.#selection = () => ({ [field]: change, expiring: byId('restore-expiring').checked, ...this.#consent })
     byId('restore-options').classList.add('undo')
     const expiring = partsOf(change).some(part => part.expiring)
     byId('restore-options').hidden = change.count === 1 || expiring
@@ -96,6 +97,7 @@ export class RestoreDialog {
     byId('restore-title').replaceChildren(...title)
     setText(byId('restore-note'), note)
     byId('restore-expiring').checked = false
+    this.#consent = {}
     this.#discard()
     dialog.showModal()
   }
@@ -131,10 +133,27 @@ export class RestoreDialog {
     try {
       const preview = await api.previewRestore(selection, signal)
       const near = selection.to === this.#suggested ? [] : nearNotice(preview) // that time is meant to precede a change
-      if (!signal.aborted) this.#show([...previewed(preview), ...near], { preview })
+      if (signal.aborted) return
+      this.#show(preview.split ? this.#split(preview) : [...previewed(preview, selection), ...near], { preview })
     } catch (err) {
       if (!signal.aborted) this.#show([headline('bad', 'The preview failed'), ...historyFailure(err)], { retry: true })
     }
+  }
+
+  // split explains an undo that would revert only a part of a transaction, and offers previews of the alternatives.
+  #split({ incomplete, split_changed: changed }) {
+    const offer = (text, consent) => button(text, () => {
+      this.#consent = { ...this.#consent, ...consent }
+      this.#load()
+    })
+    return [
+      headline('warn', 'This transaction cannot be undone whole'),
+      el('p', { class: 'notice' }, legible(incomplete)),
+      !changed && el('p', { class: 'hint' }, 'Start the nodes that are down, or undo it under Notable changes, for all keys.'),
+      el('p', { class: 'choices' },
+        changed && offer('Also revert the later changes…', { overwrite: true }),
+        offer('Revert only the other keys…', { partial: true })),
+    ]
   }
 
   async #apply() {
@@ -169,7 +188,7 @@ function confirmation(preview) {
   return `Restore ${plural(others, 'key')}${deletes ? `, delete ${number(deletes)}` : ''}`
 }
 
-function previewed(preview) {
+function previewed(preview, { overwrite, partial }) {
   const { id, writes, steps, incomplete, skew } = preview
   const planned = Object.keys(TONES).filter(name => writes[name]).map(name => `${name} ${plural(writes[name], 'key')}`)
   const skipped = Object.keys(SKIPPED).filter(name => preview[name])
@@ -179,6 +198,8 @@ function previewed(preview) {
   return [
     el('p', { class: 'headline' }, id ? `This will ${listed(planned)}.` : nothing),
     skipped.length && el('p', { class: 'hint' }, `Left alone: ${listed(skipped)}.`),
+    id && overwrite && el('p', { class: 'notice' }, 'This discards the changes that others have made since.'),
+    id && partial && el('p', { class: 'notice' }, 'This leaves a part of a transaction in place.'),
     empty && el('p', { class: 'hint' }, 'No such keys existed at that time, and none exist now.'),
     incomplete && el('p', { class: 'notice' }, `Some keys may not be restored: ${legible(incomplete)}`),
     incomplete && el('p', { class: 'hint' },

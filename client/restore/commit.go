@@ -1,0 +1,83 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"dht/client"
+	"dht/client/internal/transient"
+	"dht/events"
+)
+
+// errNoCommit means that nothing was changed, and that the steps must be executed one by one.
+var errNoCommit = errors.New("the undo cannot be one commit")
+
+// commit executes all steps or none, if the plan reverts transactions and fits into one commit.
+func (p *Plan) commit(ctx context.Context) error {
+	size := 0
+	for _, s := range p.steps {
+		size += s.size
+	}
+	isWhole := p.HasTransactions() && !p.options.Partial
+	if !isWhole || len(p.steps) < 2 || len(p.steps) > events.MaxEntries || size > events.MaxValue {
+		return errNoCommit
+	}
+
+	saved := p.savedValues()
+	values := make([][]byte, len(p.steps))
+	entries := make([]client.Entry, len(p.steps))
+	for i, s := range p.steps {
+		values[i] = make([]byte, s.size)
+		if _, err := io.ReadFull(saved, values[i]); err != nil {
+			return fmt.Errorf("read the saved values: %w", err)
+		}
+		entries[i] = p.entry(s, values[i])
+	}
+
+	mayBeApplied := false
+	err := retry(ctx, func() error {
+		err := p.client.Commit(ctx, entries...)
+		mayBeApplied = mayBeApplied || errors.Is(err, events.ErrUnknown)
+		return err
+	})
+
+	switch isConflict := errors.Is(err, events.ErrConditionFailed); {
+	case err == nil, transient.Is(err), ctx.Err() != nil:
+		return err
+	case mayBeApplied:
+		return p.confirmCommit(ctx, values)
+	case isConflict:
+		return err
+	}
+	return errNoCommit // it is too large after all, or a node is of release 0.15.0
+}
+
+// confirmCommit finds out whether a commit whose reply was lost has been applied.
+func (p *Plan) confirmCommit(ctx context.Context, values [][]byte) error {
+	for i, s := range p.steps {
+		if done, _ := p.isDone(ctx, s, values[i]); !done {
+			return fmt.Errorf("%w: the undo has changed all of its keys or none, and %q does not show which",
+				events.ErrUnknown, s.Key)
+		}
+	}
+	return nil
+}
+
+// entry returns a step as a part of a commit, with the condition of [Plan.write].
+func (p *Plan) entry(s Step, value []byte) client.Entry {
+	var options []client.Option
+	switch {
+	case p.options.Overwrite:
+	case s.Action == Recreate:
+		options = append(options, client.IfAbsent())
+	default:
+		options = append(options, client.IfVersion(s.version))
+	}
+
+	if s.Action == Delete {
+		return client.DeleteEntry(s.Key, options...)
+	}
+	return client.PutEntry(s.Key, value, append(options, client.ExpireAt(s.expires))...)
+}
