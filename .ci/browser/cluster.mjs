@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto'
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
 import net from 'node:net'
+import { text as readText } from 'node:stream/consumers'
 import { promisify } from 'node:util'
 
 const rules = { linux: 'md5 % 2 == 0', mac: 'sha1 % 3 == 0', android: 'otherwise' }
@@ -25,12 +26,15 @@ export class Cluster {
     const at = () => `"127.0.0.1:${ports.pop()}"`
     cluster.dir = dir
     cluster.pages = {}
+    cluster.redis = {}
     cluster.nodes = {}
     let text = `name = "three"\nepoch = 1\nhistory = "1h"\ncopies = ${copies}\n`
     for (const name of names) {
       const http = at()
+      const tcp = at()
+      cluster.redis[name] = JSON.parse(tcp)
       cluster.pages[name] = `http://${JSON.parse(http)}/`
-      text += `[[node]]\nname = "${name}"\nrule = "${rules[name]}"\ntcp = ${at()}\nbus = ${at()}\nroute = ${at()}\nhttp = ${http}\ndata = "${name}"\n`
+      text += `[[node]]\nname = "${name}"\nrule = "${rules[name]}"\ntcp = ${tcp}\nbus = ${at()}\nroute = ${at()}\nhttp = ${http}\ndata = "${name}"\n`
     }
     writeFileSync(`${dir}/three.toml`, text)
     await Promise.all(names.map(name => cluster.up(name)))
@@ -62,6 +66,15 @@ export class Cluster {
     const file = `${this.dir}/load.jsonl`
     writeFileSync(file, pairs.map(([key, value]) => `${JSON.stringify({ key, value })}\n`).join(''))
     await this.run('load', file)
+  }
+
+  // multi sends Redis commands to a node as one transaction.
+  async multi(name, commands) {
+    const [host, port] = this.redis[name].split(':')
+    const socket = net.connect(Number(port), host)
+    socket.write(['MULTI', ...commands, 'EXEC', 'QUIT', ''].join('\r\n'))
+    const replies = await readText(socket)
+    if (/^-/m.test(replies)) throw new Error(`the transaction failed: ${replies}`)
   }
 
   // run executes a dht command.

@@ -5,7 +5,7 @@ import { noQuorum } from './activity.mjs'
 import { Cluster, names } from './cluster.mjs'
 import { history } from './editing.mjs'
 import { Screen } from './screen.mjs'
-import { keepsPlace, limitedUser, restoreFolder, undoLoad, undoPrefix, undoWithTTL } from './undo.mjs'
+import { keepsPlace, limitedUser, restoreFolder, undoLoad, undoPrefix, undoTransfer, undoWithTTL } from './undo.mjs'
 import { colons } from './values.mjs'
 
 const KEY = 'greeting' // its first owner is android
@@ -49,6 +49,7 @@ export async function copies(browser, binary, dir) {
     await undoPrefix(screen, cluster)
     await undoWithTTL(screen, cluster)
     await undoLoad(screen, cluster)
+    await undoTransfer(screen, cluster)
     await keepsPlace(screen, cluster)
     await restoreFolder(screen, cluster)
     await colons(screen, cluster)

@@ -75,6 +75,39 @@ export async function undoLoad(screen, cluster) {
   await page.click('#restore-close')
 }
 
+// undoTransfer checks that a transaction is one line of the activity, and is undone whole or not at all.
+export async function undoTransfer(screen, cluster) {
+  const { page } = screen
+  await cluster.load([['bank/ada', '100'], ['bank/bob', '0']])
+  await checkpoint(cluster)
+  await page.goto(cluster.pages.linux)
+  await screen.shows('#link', 'live')
+  await cluster.multi('linux', ['DECRBY bank/ada 40', 'INCRBY bank/bob 40', 'SET receipt/1 40 EX 7200'])
+  await screen.shows('#tail li', /Redis MULTI.*bank\/ada.*bank\/bob.*receipt\/1/)
+  assert.equal(await screen.count('#tail li:has-text("bank/bob")'), 1)
+  await screen.accessible()
+  if (process.env.SHOT) await page.screenshot({ path: '/tmp/s1.png' })
+
+  await checkpoint(cluster)
+  await cluster.run('incr', 'bank/bob', '5')
+  await page.click('#tab-recent')
+  await page.click(`${row('receipt/1')} > button`)
+  await screen.shows('#restore-body', /cannot be undone whole.*"bank\/bob" changed afterwards/)
+  assert.equal(await page.isVisible('#restore-confirm'), false)
+  await screen.accessible()
+  if (process.env.SHOT) await page.screenshot({ path: '/tmp/s2.png' })
+
+  await page.click('text=Also revert the later changes…')
+  await screen.shows('#restore-body', /change 2 keys and delete 1 key.*discards the changes/)
+  if (process.env.SHOT) await page.screenshot({ path: '/tmp/s3.png' })
+  await page.click('#restore-confirm')
+  await screen.shows('#restore-body', 'Restored 3 keys')
+  assert.equal(String(await stored(cluster, 'bank/ada')), '100')
+  assert.equal(String(await stored(cluster, 'bank/bob')), '0')
+  assert.equal((await fetch(url(cluster, 'receipt/1'))).status, 404)
+  await page.click('#restore-close')
+}
+
 // keepsPlace uses a made-up list, because real changes would have to be minutes apart.
 export async function keepsPlace(screen, cluster) {
   const { page } = screen

@@ -83,3 +83,12 @@ func TestRelease_EvictsOnlyUnusedRegisters(t *testing.T) {
 		t.Errorf("there are %d registers; want the one in use, and the last %d others", len(pr.registers), maxUnused)
 	}
 }
+
+// History needs each write of a transaction, to undo all of them.
+func TestCanCombine_KeepsTheWriteOfATransaction(t *testing.T) {
+	release := &Request{}
+	release.Request.Author = events.NewConnection().In(events.NewTransaction(events.Version{1}, 2, false))
+	if canCombine(release, &Request{}) {
+		t.Error("a put may replace the write before it is stored")
+	}
+}

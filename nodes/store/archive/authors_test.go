@@ -23,6 +23,10 @@ func TestRuns_StayBounded(t *testing.T) {
 	if n := len(rs); n > maxConnectionRuns+1 || add(events.NewConnection().As("shop")) != "@shop" {
 		t.Errorf("got %d runs that end with %q, want few more than %d, with logins", n, rs.at(next), maxConnectionRuns)
 	}
+	label := events.NewTransaction(events.Version{1}, 2, false)
+	if add(events.Author("c:1@shop").In(label)) != events.Author("@shop").In(label) {
+		t.Errorf("got %q, want a login that keeps its transaction", rs.at(next))
+	}
 	if command := events.NewCommand("dht load", time.Now()); add(command) != command {
 		t.Errorf("got %q, want a command to stay exact", rs.at(next))
 	}
