@@ -8,13 +8,11 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/zeebo/xxh3"
 
-	"dht/client/internal/past"
+	"dht/client/internal/moment"
 	"dht/events"
-	"dht/nodes/placement"
 )
 
 // A dump reads each key at another moment, so it can miss a value that a program moves from one key to another. A past
@@ -34,18 +32,18 @@ import (
 // That state has every write that was acknowledged before the call, and each transaction completely or not at all. It
 // may lack keys that expire during the call.
 //
-// A snapshot needs what [Client.Checkpoint] needs, and the history of a majority of each key's owners. Once it lacks
-// those, it calls degraded with the cause, and continues as a plain dump.
+// A snapshot needs the history of a majority of each key's owners. For a login that is not an admin's, it also needs one
+// node to stay up. Once it lacks those, it calls degraded with the cause, such as [ErrNoHistory], and continues as a
+// plain dump.
 func (c *Client) Snapshot(ctx context.Context, prefix []byte, degraded func(cause error)) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		s := snapshot{client: c, ctx: ctx, prefix: prefix, yield: yield, degraded: degraded}
+		s := snapshot{client: c, ctx: ctx, yield: yield, degraded: degraded}
 		s.touched = map[xxh3.Uint128][]byte{}
 
-		// A cached map lets the first checkpoint leave out the nodes that it can do without. The dump reports errors.
-		_, _ = c.Map(ctx)
-
 		var err error
-		_, s.checked, err = s.checkpoint()
+		if s.history, err = c.openSnapshotHistory(ctx, prefix); err == nil {
+			defer s.history.Close()
+		}
 		s.degradeOn(err)
 
 		for item, err := range c.Dump(ctx, "", prefix) {
@@ -63,13 +61,11 @@ func (c *Client) Snapshot(ctx context.Context, prefix []byte, degraded func(caus
 type snapshot struct {
 	client   *Client
 	ctx      context.Context
-	prefix   []byte
 	yield    func(Item, error) bool
 	degraded func(cause error)
 
-	isPlain bool      // history has failed, so items pass unchecked
-	moment  time.Time // zero before the first release
-	checked time.Time // up to when touched is complete
+	history moment.Source
+	isPlain bool // history has failed, so items pass unchecked
 
 	held      []Item
 	heldBytes int
@@ -129,43 +125,13 @@ func (s *snapshot) release() bool {
 	return true
 }
 
-// checkpoint is like [Client.Checkpoint], but does not wait long for a node that the others can do without, such as a
-// sleeping leaf. Each write is on a majority of its owners, and so on a node of the returned reader.
-func (s *snapshot) checkpoint() (*past.Reader, time.Time, error) {
-	r, err := s.client.openHistoryUntil(s.ctx, nil, func(answered []events.Info) bool {
-		m, _ := s.client.cachedMap()
-		if m == nil {
-			return false
-		}
-		absent := slices.DeleteFunc(m.Names(nil), func(name string) bool { return infoOf(answered, name) != nil })
-		return m.Needs(s.prefix, []*placement.Map{}).Tolerates(absent)
-	})
-	if err != nil {
-		return nil, time.Time{}, err
-	}
-
-	now, err := r.Checkpoint(s.ctx)
-	return r, now, err
-}
-
 // findTouched adds the keys that the nodes have touched since the last check.
 func (s *snapshot) findTouched() error {
-	r, now, err := s.checkpoint()
-	if err != nil {
-		return err
-	}
-
-	err = replayCluster(r).TouchedSince(s.checked.UnixMilli(), s.prefix, func(key []byte) {
+	return s.history.Touched(func(key []byte) {
 		if id := xxh3.Hash128(key); s.touched[id] == nil {
 			s.touched[id] = bytes.Clone(key)
 		}
 	})
-
-	s.checked = now
-	if s.moment.IsZero() {
-		s.moment = now
-	}
-	return err
 }
 
 // finish yields the touched keys that are still missing: from history if it can, and otherwise as they are now.
@@ -185,13 +151,19 @@ func (s *snapshot) finish() {
 // yieldPast yields the touched keys as they were at the snapshot's moment, and forgets those.
 func (s *snapshot) yieldPast() bool {
 	keys := slices.Collect(maps.Values(s.touched))
-	for item, err := range s.client.DumpAt(s.ctx, s.moment, DumpAtOptions{Keys: keys}) {
+	for record, err := range s.history.Past(keys) {
 		if err != nil {
 			s.degradeOn(err)
 			break
 		}
 
-		delete(s.touched, xxh3.Hash128(item.Key))
+		id := xxh3.Hash128(record.Key)
+		if s.touched[id] == nil { // it was yielded before it was touched
+			continue
+		}
+		delete(s.touched, id)
+
+		item := itemOf(record)
 		if m, _ := s.client.cachedMap(); m != nil {
 			item.Node = m.NodeName(m.Owners(item.Key, nil)[0])
 		}

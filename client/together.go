@@ -59,13 +59,19 @@ func (c *Client) requestSnapshot(ctx context.Context, m *placement.Map, keys [][
 		return len(answers) == len(keys) && !slices.ContainsFunc(answers, isPartial)
 	}
 
-	nodes := c.rankOwners(m, m.Names(nil), false /* write */)
-	nodes = slices.DeleteFunc(nodes, func(name string) bool { return !c.isUp(name) })
-
-	for _, node := range nodes[:min(len(nodes), maxDirectAttempts)] {
+	for _, node := range c.nearestNodes(m) {
 		if err = c.requestNode(ctx, node, events.OpGet, take, gets...); !errors.Is(err, events.ErrOwnerOffline) {
 			return answers, err
 		}
 	}
-	return nil, cmp.Or(err, fmt.Errorf("%w: no node is up: see dht status", events.ErrOwnerOffline))
+	return nil, cmp.Or(err, errNoNodeUp)
+}
+
+var errNoNodeUp = fmt.Errorf("%w: no node is up: see dht status", events.ErrOwnerOffline)
+
+// nearestNodes returns a few nodes that are up, the nearest first.
+func (c *Client) nearestNodes(m *placement.Map) []string {
+	nodes := c.rankOwners(m, m.Names(nil), false /* write */)
+	nodes = slices.DeleteFunc(nodes, func(name string) bool { return !c.isUp(name) })
+	return nodes[:min(len(nodes), maxDirectAttempts)]
 }

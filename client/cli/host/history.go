@@ -2,8 +2,10 @@ package host
 
 import (
 	"cmp"
+	"context"
 	"time"
 
+	"dht/client/internal/moment"
 	"dht/configs"
 	"dht/events"
 	"dht/nodes/settings"
@@ -32,4 +34,39 @@ func historyClock(c *events.Calendar) func() time.Time {
 		}
 		return c.Now()
 	}
+}
+
+// openSnapshots returns the function for [replica.Options.Snapshots]. Each session reads history with a client of its
+// own, which has the node's login.
+func (n *Node) openSnapshots() func(prefix, body []byte) ([]byte, error) {
+	server := moment.NewServer(func(ctx context.Context, prefix []byte) (moment.Source, error) {
+		c, closeClient, err := n.newClient(ctx, "snapshot")
+		if err != nil {
+			return nil, err
+		}
+		source, err := c.OpenMoment(ctx, prefix)
+		if err != nil {
+			_ = closeClient()
+			return nil, err
+		}
+		return sourceWithClient{source, closeClient}, nil
+	})
+
+	// The sessions end with the watchers, before the connections that they use.
+	n.addWatchers(func(ctx context.Context) {
+		<-ctx.Done()
+		server.Close()
+	})
+	return server.Serve
+}
+
+// sourceWithClient is a source that owns its client.
+type sourceWithClient struct {
+	moment.Source
+	closeClient func() error
+}
+
+func (s sourceWithClient) Close() {
+	s.Source.Close()
+	_ = s.closeClient() // it has only read
 }
