@@ -40,9 +40,10 @@ func (n *Node) IntentPatience() time.Duration {
 // waiters holds the requests that wait for a transaction at one copy. With several copies the key's coordinator does
 // that; see blocker.go in package paxos. It is safe for concurrent use.
 //
-// A request waits while its key holds an intent, while a transaction holds the key (see [Holds]), or while earlier
-// requests for the key wait. It joins and leaves the key's queue only in the Decide function of its change. The store
-// calls those in order, so the requests for a key keep their order:
+// A request waits while its key holds an intent, while a transaction holds the key (see [Holds]), while an earlier
+// owner may have an intent (see hiddenlocks.go), or while earlier requests for the key wait. It joins and leaves the
+// key's queue only in the Decide function of its change. The store calls those in order, so the requests for a key keep
+// their order:
 //
 //  1. [writeBatch.takeTurn] finds the key blocked, and queues the request. The reply to its message is delayed.
 //  2. Once the key may be free, [waiters.check] submits the queued requests to the store again.
@@ -76,6 +77,7 @@ type waitQueue struct {
 	waiting []*waiter
 	holds   Holds
 	blocker Blocker
+	search  lockSearch
 
 	woken   bool // a call of check is due at once
 	polling bool // one is due within PollBlocked
@@ -129,7 +131,7 @@ func (n *nodeUnderMap) canWait() bool { return n.Map.Copies() == 1 && n.waiters.
 // whether a key of r holds an intent. An entry that may not be decided is queued if it can wait.
 func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 	ws := &b.node.waiters
-	if !locked && !r.Reserve && ws.keys.Load() == 0 {
+	if !locked && !r.Reserve && ws.keys.Load() == 0 && !b.node.mayHideLock(b.op, r) {
 		return true
 	}
 
@@ -146,7 +148,8 @@ func (b *writeBatch) takeTurn(i int, r *events.Request, locked bool) bool {
 		return true
 	case b.reqs[i].Update == events.UpdateStep:
 		return !locked && (q == nil || !q.holds.Any())
-	case locked, q.blocks(r, b.repeats), ws.queues[string(otherKey(r))].blocks(r, b.repeats):
+	case locked, b.node.awaitsSearch(q, b.op, r),
+		q.blocks(r, b.repeats), ws.queues[string(otherKey(r))].blocks(r, b.repeats):
 		ws.keep(b, i)
 		return false
 	}
@@ -313,6 +316,7 @@ func (ws *waiters) check(q *waitQueue) {
 	missing := n.missingNode(&record, func(name string) bool { return !n.members.Up(name, now) })
 	lockedAt := n.intents.notedAt(q.key, now)
 	patience := resolver.Patience(now)
+	ws.continueSearch(q, n, now)
 
 	ws.mu.Lock()
 	isFreeFor := func(w *waiter) bool { return !record.IsIntent() && !q.holds.Blocks(w.request()) }
@@ -323,6 +327,7 @@ func (ws *waiters) check(q *waitQueue) {
 		case missing != "", !now.Before(w.deadline):
 			ws.remove(w)
 			failed = append(failed, w)
+		case w.batch.node.Map == n.Map && n.awaitsSearch(q, w.batch.op, w.request()):
 		case isFreeFor(w), w.batch.node.Map != n.Map: // under a superseded map it is refused, and its sender retries
 			w.resubmitted = true
 			ready = append(ready, w)
