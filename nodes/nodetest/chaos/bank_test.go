@@ -28,8 +28,8 @@ const (
 var movedRules = []string{"otherwise", "md5 % 2 == 1", "sha1 % 3 == 1", "otherwise weight 3", "sha256 % 4 in 1..2"}
 
 // Clients transfer money by Client.Commit, MULTI and scripts, while nodes are killed and keys move. Each transfer also
-// creates a receipt. Every MGET of the accounts has the exact sum, and the receipts explain the replies and the final
-// balances.
+// creates a receipt. Other transfers are undone. Every MGET of the accounts has the exact sum, and so has every dump by
+// a reader. The receipts explain the replies and the final balances.
 func TestBank_UnderKillsAndMoves(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
@@ -57,6 +57,8 @@ type bank struct {
 	accounts []string
 
 	commits, multis, scripts, audits atomic.Int64 // those that succeeded
+	dumps, undoAttempts              atomic.Int64 // likewise
+	undone, refusedUndos             atomic.Int64 // the outcomes of those attempts
 	conflicts                        atomic.Int64 // commits whose condition did not hold
 	failures                         atomic.Int64 // of any client, except conflicts
 
@@ -73,13 +75,15 @@ type transfer struct {
 }
 
 func openBank(t *testing.T, copies int) *bank {
-	b := &bank{cluster: newCluster(t, copies, defaultRules, movedRules)}
+	b := &bank{cluster: &cluster{t: t, program: "dht", dir: t.TempDir(), first: needs.Ports(t, ports), isSecured: true}}
+	b.bootstrap(copies, defaultRules, movedRules)
 	b.reader = b.client()
 	for i := range bankAccounts {
 		b.accounts = append(b.accounts, fmt.Sprint("account:", i))
 	}
-	b.forEachKey(bankAccounts, func(_ []byte, i int) error {
-		_, err := b.reader.Put(t.Context(), []byte(b.accounts[i]), text(openingBalance))
+	all := slices.Concat(b.accounts, undoAccounts)
+	b.forEachKey(len(all), func(_ []byte, i int) error {
+		_, err := b.reader.Put(t.Context(), []byte(all[i]), text(openingBalance))
 		return err
 	})
 	return b
@@ -126,6 +130,14 @@ func (b *bank) runUnderFaults() {
 	repeat(&b.multis, b.transferByMulti)
 	repeat(&b.scripts, b.transferByScript)
 	repeat(&b.audits, b.audit)
+	repeat(&b.undoAttempts, b.undoTransfer)
+
+	o := b.addUser("backup", "reader").options()
+	for i := range nodes {
+		o.Servers = append(o.Servers, "nats://"+b.addr(bus, i, i))
+	}
+	backup := b.connect(func(context.Context) (*client.Client, error) { return client.Connect(o) })
+	repeat(&b.dumps, func() error { return b.auditDump(backup) })
 
 	victims := rand.Perm(nodes)
 	b.awaitProgress()
@@ -139,16 +151,22 @@ func (b *bank) runUnderFaults() {
 	b.crash(victims[2])
 	applying.Wait()
 	b.awaitProgress()
+	needs.Until(b.t, "undos succeed, and others are refused", func() bool {
+		return b.undone.Load() > 0 && b.refusedUndos.Load() > 0
+	})
 }
 
 // awaitProgress waits until every kind of client has succeeded several more times.
 func (b *bank) awaitProgress() {
 	b.t.Helper()
 	commits, multis, scripts, audits := b.commits.Load(), b.multis.Load(), b.scripts.Load(), b.audits.Load()
+	dumps, undos := b.dumps.Load(), b.undoAttempts.Load()
 	needs.Until(b.t, "commits succeed", func() bool { return b.commits.Load() >= commits+25 })
 	needs.Until(b.t, "MULTIs succeed", func() bool { return b.multis.Load() >= multis+5 })
 	needs.Until(b.t, "scripts succeed", func() bool { return b.scripts.Load() >= scripts+5 })
 	needs.Until(b.t, "audits succeed", func() bool { return b.audits.Load() >= audits+5 })
+	needs.Until(b.t, "dumps succeed", func() bool { return b.dumps.Load() > dumps })
+	needs.Until(b.t, "undos succeed", func() bool { return b.undoAttempts.Load() > undos })
 }
 
 // crash kills node i, restarts it once clients have noticed, and waits until they succeed again.
@@ -272,9 +290,9 @@ func (b *bank) redis(commands ...[]string) ([]string, error) {
 	return last.Values, last.Err
 }
 
-// balances reads all accounts with one MGET.
-func (b *bank) balances() ([]int64, error) {
-	values, err := b.redis(append([]string{"MGET"}, b.accounts...))
+// balances reads accounts with one MGET.
+func (b *bank) balances(accounts []string) ([]int64, error) {
+	values, err := b.redis(append([]string{"MGET"}, accounts...))
 	if err != nil {
 		return nil, err
 	}
@@ -287,24 +305,28 @@ func (b *bank) balances() ([]int64, error) {
 
 // audit checks the sum of the balances. It returns an error if they cannot be read.
 func (b *bank) audit() error {
-	balances, err := b.balances()
-	if err != nil {
-		return err
+	balances, err := b.balances(slices.Concat(b.accounts, undoAccounts))
+	if err == nil {
+		b.checkSum("an MGET", balances)
 	}
+	return err
+}
 
+// checkSum checks the balances of all accounts.
+func (b *bank) checkSum(source string, balances []int64) {
 	var sum int64
 	for _, balance := range balances {
 		sum += balance
 	}
-	if sum != bankAccounts*openingBalance && !b.t.Failed() { // all later sums may be wrong too
-		b.t.Errorf("the balances %v add up to %d, want %d", balances, sum, bankAccounts*openingBalance)
+	want := int64(bankAccounts+len(undoAccounts)) * openingBalance
+	if sum != want && !b.t.Failed() { // all later sums may be wrong too
+		b.t.Errorf("in %s, the balances %v add up to %d, want %d", source, balances, sum, want)
 	}
-	return nil
 }
 
 // readBooks returns the balances, and for each transfer whether its receipt exists.
 func (b *bank) readBooks() (balances []int64, hasReceipt []bool, err error) {
-	balances, err = b.balances()
+	balances, err = b.balances(b.accounts)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -321,7 +343,7 @@ func (b *bank) readBooks() (balances []int64, hasReceipt []bool, err error) {
 	}
 
 	// A transfer with an unknown outcome may have been applied between the two reads.
-	later, err := b.balances()
+	later, err := b.balances(b.accounts)
 	if err == nil && !slices.Equal(balances, later) {
 		err = fmt.Errorf("the balances changed from %v to %v", balances, later)
 	}
@@ -362,4 +384,5 @@ func (b *bank) checkReceipts() {
 	}
 	b.t.Logf("%d commits, %d MULTIs, %d scripts and %d audits succeeded; %d conflicts; %d unknown outcomes",
 		b.commits.Load(), b.multis.Load(), b.scripts.Load(), b.audits.Load(), b.conflicts.Load(), unknown)
+	b.t.Logf("%d dumps, %d undos and %d refused ones", b.dumps.Load(), b.undone.Load(), b.refusedUndos.Load())
 }

@@ -47,6 +47,7 @@ type cluster struct {
 	files       [nodes]string // the cluster file that each node starts with
 	env         []string      // added to the environment of every process
 	credentials credentials
+	isSecured   bool // it has TLS, users and history, as from dht init
 	clocks      bool // each node has its own wall clock
 	// machines are the hosts that the nodes run on. If they are nil, all nodes run on this machine and use links.
 	machines [nodes]*hosts.Host
@@ -91,6 +92,9 @@ func (c *cluster) bootstrap(copies int, rules ...[]string) {
 	for i := range slices.Backward(rules) {
 		c.writeFiles(i+1, copies, rules[i])
 	}
+	if c.isSecured {
+		c.credentials = c.addUser("admin", "admin")
+	}
 	c.links.open(c.t, c.first)
 	needs.PrintLogFiles(c.t)
 	c.t.Cleanup(func() {
@@ -112,6 +116,9 @@ func (c *cluster) writeFiles(epoch, copies int, rules []string) {
 	c.t.Helper()
 	for self := range rules {
 		text := fmt.Appendf(nil, "name = \"chaos\"\nepoch = %d\ncopies = %d\n", epoch, copies)
+		if c.isSecured {
+			text = append(text, "tls = \"tls\"\nusers = \"users.toml\"\nhistory = \"7d\"\n"...)
+		}
 		for i, rule := range rules {
 			if rule == "" {
 				continue

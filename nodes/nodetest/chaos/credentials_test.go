@@ -10,7 +10,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"dht/client"
@@ -37,6 +39,35 @@ func credentialsOf(dir string) (k credentials, err error) {
 	k.site = k.browser()
 	k.user, k.password, err = configs.LoadLogin(filepath.Join(dir, "login"))
 	return k, err
+}
+
+// addUser adds a user to a secured cluster. The first one also gets the cluster its certificates and its saved login.
+func (c *cluster) addUser(user, role string) credentials {
+	c.t.Helper()
+	run := func(args ...string) string {
+		out, errOut, err := c.dht(args...)
+		if err != nil {
+			c.t.Fatalf("dht %s: %v: %s", args, err, errOut)
+		}
+		return strings.TrimSpace(out)
+	}
+
+	if k := c.credentials; k.user != "" {
+		k.user = user
+		k.password = run("users", "add", user, "--role", role)
+		return k
+	}
+
+	run("certs")
+	login := user + " " + run("users", "add", user, "--role", role)
+	if err := os.WriteFile(filepath.Join(c.dir, "login"), []byte(login), 0o600); err != nil {
+		c.t.Fatal(err)
+	}
+	k, err := credentialsOf(c.dir)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return k
 }
 
 // options returns the client options for this cluster.
