@@ -83,10 +83,9 @@ export async function undoTransfer(screen, cluster) {
   await page.goto(cluster.pages.linux)
   await screen.shows('#link', 'live')
   await cluster.multi('linux', ['DECRBY bank/ada 40', 'INCRBY bank/bob 40', 'SET receipt/1 40 EX 7200'])
-  await screen.shows('#tail li', /Redis MULTI.*bank\/ada.*bank\/bob.*receipt\/1/)
+  await screen.shows('#tail li', /commit.*bank\/ada.*bank\/bob.*receipt\/1.*Redis MULTI on/)
   assert.equal(await screen.count('#tail li:has-text("bank/bob")'), 1)
   await screen.accessible()
-  if (process.env.SHOT) await page.screenshot({ path: '/tmp/s1.png' })
 
   await checkpoint(cluster)
   await cluster.run('incr', 'bank/bob', '5')
@@ -95,11 +94,9 @@ export async function undoTransfer(screen, cluster) {
   await screen.shows('#restore-body', /cannot be undone whole.*"bank\/bob" changed afterwards/)
   assert.equal(await page.isVisible('#restore-confirm'), false)
   await screen.accessible()
-  if (process.env.SHOT) await page.screenshot({ path: '/tmp/s2.png' })
 
   await page.click('text=Also revert the later changes…')
   await screen.shows('#restore-body', /change 2 keys and delete 1 key.*discards the changes/)
-  if (process.env.SHOT) await page.screenshot({ path: '/tmp/s3.png' })
   await page.click('#restore-confirm')
   await screen.shows('#restore-body', 'Restored 3 keys')
   assert.equal(String(await stored(cluster, 'bank/ada')), '100')
