@@ -1,10 +1,9 @@
 package events
 
 import (
+	"hash/fnv"
 	"strconv"
 	"strings"
-
-	"github.com/zeebo/xxh3"
 )
 
 // Transaction labels the writes of one transaction of a client, so that an undo can revert all of them or none. It has
@@ -23,9 +22,11 @@ const (
 // NewTransaction returns the label of a transaction that changes some keys. unique is a version that no other
 // transaction uses for its label.
 func NewTransaction(unique Version, keys int, isExpiring bool) Transaction {
-	const idBits = 41 // 8 digits
+	const ids = 1 << 41 // 8 digits
 
-	label := strconv.FormatUint(xxh3.Hash(unique[:])>>(64-idBits), 36) + "." + strconv.Itoa(keys)
+	hash := fnv.New64a()
+	hash.Write(unique[:])
+	label := strconv.FormatUint(hash.Sum64()%ids, 36) + "." + strconv.Itoa(keys)
 	if isExpiring {
 		label += allExpiring
 	}

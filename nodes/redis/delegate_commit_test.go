@@ -93,7 +93,10 @@ func TestDelegateCommit_RunsWhereItsContendedKeyIs(t *testing.T) {
 			needs.Until(t, "a write has the commit's author", func() bool {
 				c.mu.Lock()
 				defer c.mu.Unlock()
-				return tt.want != "stored" || slices.Contains(c.authors, committersAuthor)
+				return tt.want != "stored" || slices.ContainsFunc(c.authors, func(labelled events.Author) bool {
+					author, _ := labelled.CutTransaction()
+					return author == committersAuthor
+				})
 			})
 		})
 	}
