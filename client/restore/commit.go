@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"dht/client"
 	"dht/client/internal/transient"
@@ -20,9 +21,11 @@ func (p *Plan) commit(ctx context.Context) error {
 	for _, s := range p.steps {
 		size += s.size
 	}
-	isWhole := p.HasTransactions() && !p.options.Partial
-	if !isWhole || len(p.steps) < 2 || len(p.steps) > events.MaxEntries || size > events.MaxValue {
+	if !p.HasTransactions() || p.options.Partial || len(p.steps) < 2 {
 		return errNoCommit
+	}
+	if len(p.steps) > events.MaxEntries || size > events.MaxValue {
+		return p.checkUnchanged(ctx)
 	}
 
 	saved := p.savedValues()
@@ -51,7 +54,34 @@ func (p *Plan) commit(ctx context.Context) error {
 	case isConflict:
 		return err
 	}
-	return errNoCommit // it is too large after all, or a node is of release 0.15.0
+	return p.checkUnchanged(ctx) // it is too large after all, or a node is of release 0.15.0
+}
+
+// checkUnchanged stands in for the conditions of a commit, because the user may have looked at the preview for long. It
+// returns errNoCommit if no key of a transaction has changed since.
+func (p *Plan) checkUnchanged(ctx context.Context) error {
+	if p.options.Overwrite {
+		return errNoCommit
+	}
+
+	const batchSize = 256 // each value may have a megabyte
+	steps := slices.DeleteFunc(slices.Clone(p.steps), func(s Step) bool { return !p.transactions.has(s.Key) })
+	for batch := range slices.Chunk(steps, batchSize) {
+		var keys [][]byte
+		for _, s := range batch {
+			keys = append(keys, s.Key)
+		}
+
+		for i, r := range p.client.GetMany(ctx, keys) {
+			switch isAbsent := errors.Is(r.Err, events.ErrNotFound); {
+			case r.Err != nil && !isAbsent:
+				return fmt.Errorf("read %q again: %w", keys[i], r.Err)
+			case isAbsent != (batch[i].Action == Recreate), !isAbsent && r.Version != batch[i].version:
+				return &client.ConditionError{Key: keys[i]}
+			}
+		}
+	}
+	return errNoCommit
 }
 
 // confirmCommit finds out whether a commit whose reply was lost has been applied.

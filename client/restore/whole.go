@@ -18,6 +18,7 @@ type SplitError struct {
 	Changed    [][]byte // the transaction's keys that were written since; [Options.Overwrite] reverts them too
 	Unreadable [][]byte // those whose past or current values are unknown
 	Expiring   [][]byte // those that need [Options.Expiring]
+	Shared     [][]byte // those at which Overwrite would discard a part of a later transaction
 	Missing    int      // the number of its writes that the undo has not selected
 }
 
@@ -26,6 +27,8 @@ func (e *SplitError) Error() string {
 	switch {
 	case len(e.Changed) > 0:
 		return intro + someKeys(e.Changed) + " changed afterwards"
+	case len(e.Shared) > 0:
+		return intro + "a later transaction has changed " + someKeys(e.Shared) + " together with other keys"
 	case len(e.Unreadable) > 0:
 		return intro + someKeys(e.Unreadable) + " cannot be read"
 	case len(e.Expiring) > 0:
@@ -40,13 +43,14 @@ func someKeys(keys [][]byte) string {
 	if len(keys) == 1 {
 		return fmt.Sprintf("%.200q", keys[0])
 	}
-	return fmt.Sprintf("%.200q and %d more of its keys", keys[0], len(keys)-1)
+	return fmt.Sprintf("%.200q and %d more", keys[0], len(keys)-1)
 }
 
 // transactions holds the transactions among the writes that a plan reverts.
 type transactions struct {
 	keys  map[events.Transaction][]string
 	byKey map[string]*transactionKey
+	later map[events.Transaction][]string // those that have written the author's keys since, and these keys
 }
 
 // transactionKey describes a key that some of those transactions have written.
@@ -73,6 +77,30 @@ func (ts *transactions) note(t events.Transaction, key []byte, expires int64) {
 	k.isLasting = k.isLasting || t.IsLasting()
 	k.expires = expires
 	ts.byKey[string(key)] = k
+}
+
+func (ts *transactions) noteLater(t events.Transaction, key []byte) {
+	if ts.later == nil {
+		ts.later = map[events.Transaction][]string{}
+	}
+	ts.later[t] = append(ts.later[t], string(key))
+}
+
+// shared returns the keys of the author's transactions that later ones have written together with foreign keys.
+func (ts *transactions) shared() (keys [][]byte) {
+	found := map[string]bool{}
+	for t, ofLater := range ts.later {
+		for _, key := range ofLater {
+			found[key] = found[key] || (len(ofLater) < t.Keys() && ts.byKey[key] != nil)
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(found)) {
+		if found[key] {
+			keys = append(keys, []byte(key))
+		}
+	}
+	return keys
 }
 
 func (ts *transactions) has(key []byte) bool { return ts.byKey[string(key)] != nil }
@@ -103,7 +131,7 @@ func (p *Plan) findSplit(past *unknown) *SplitError {
 		}
 	}
 
-	var split SplitError
+	split := SplitError{Shared: p.transactions.shared()}
 	left := map[string]bool{}
 	for t, keys := range p.transactions.keys {
 		if !slices.ContainsFunc(keys, func(key string) bool { return hasStep[key] }) {
@@ -120,7 +148,7 @@ func (p *Plan) findSplit(past *unknown) *SplitError {
 	for _, key := range slices.Sorted(maps.Keys(left)) {
 		p.explainLeft([]byte(key), past, &split)
 	}
-	if split.Missing+len(split.Changed)+len(split.Unreadable)+len(split.Expiring) == 0 {
+	if split.Missing+len(split.Changed)+len(split.Shared)+len(split.Unreadable)+len(split.Expiring) == 0 {
 		return nil
 	}
 	return &split

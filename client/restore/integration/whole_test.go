@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -109,8 +110,7 @@ func (f *fixture) wantSplit(op client.Operation, change func(*restore.Options), 
 	_, err := f.prepareUndo(op, change).Apply(f.Context(), nil)
 
 	got, _ := errors.AsType[*restore.SplitError](err)
-	if got == nil || fmt.Sprintf("%q", []any{got.Changed, got.Unreadable, got.Expiring}) !=
-		fmt.Sprintf("%q", []any{want.Changed, want.Unreadable, want.Expiring}) || got.Missing != want.Missing {
+	if !reflect.DeepEqual(got, &want) {
 		f.Errorf("the undo returns %v, want %v", err, &want)
 	}
 	f.expect("", before)
@@ -279,7 +279,58 @@ func TestUndo_OfInterleavedTransactions(t *testing.T) {
 	f.wantSplit(*f.findCommand(command), nil, restore.SplitError{Missing: 1})
 }
 
-// Beyond the size of a commit, the keys are reverted one by one.
+// To overwrite a key is to discard its later changes, which must not be parts of transactions either.
+func TestUndo_OverwriteKeepsLaterTransactionsWhole(t *testing.T) {
+	t.Parallel()
+	f := start(t, 3)
+	f.setUp("a b c")
+	want := f.dump("")
+	transfer := func(from, to string) client.Operation {
+		command := client.WithOperation(f.Context(), "shop")
+		f.check(nil, f.c.Commit(command, client.AddEntry([]byte(from), -1), client.AddEntry([]byte(to), 1)))
+		return *f.findCommand(command)
+	}
+	overwrite := func(o *restore.Options) { o.Overwrite = true }
+
+	transfer("b", "c") // an earlier one is no obstacle
+	want["b"], want["c"] = "99", "101"
+	first := transfer("a", "b")
+	transfer("a", "b")
+	f.undoWith(first, overwrite)
+	f.expect("", want)
+
+	first = transfer("a", "b")
+	second := transfer("b", "c")
+	f.wantSplit(first, overwrite, restore.SplitError{Shared: keyList("b")})
+	f.undoWith(second, nil)
+	f.undoWith(first, nil)
+	f.expect("", want)
+}
+
+// At one copy, the keys on a node that is down are missing from the operation, or cannot be read.
+func TestUndo_OfATransactionWithAnOwnerDown(t *testing.T) {
+	t.Parallel()
+	f := start(t, 1)
+	f.checkpoint()
+	command := client.WithOperation(f.Context(), "shop")
+	var entries []client.Entry
+	for i := range 30 {
+		entries = append(entries, client.PutEntry(fmt.Append(nil, "k/", i), []byte("x")))
+	}
+	f.check(nil, f.c.Commit(command, entries...))
+	want := f.dump("")
+	op := *f.findCommand(command)
+
+	f.Nodes[2].Stop()
+	r, err := f.prepareUndo(op, nil).Apply(f.Context(), nil)
+	if !errors.As(err, new(*restore.SplitError)) || !errors.Is(err, events.ErrOwnerOffline) || r.Restored > 0 {
+		t.Errorf("Apply = %+v, %v; want a refusal that names the node", r, err)
+	}
+	f.Nodes[2].Start()
+	f.expect("", want)
+}
+
+// Beyond the size of a commit, the keys are checked, and then reverted one by one.
 func TestUndo_OfManyTransactions(t *testing.T) {
 	t.Parallel()
 	f := start(t, 3)
@@ -292,7 +343,16 @@ func TestUndo_OfManyTransactions(t *testing.T) {
 		}
 		f.check(nil, f.c.Commit(command, entries...))
 	}
+	op := *f.findCommand(command)
 
-	f.undoWith(*f.findCommand(command), nil)
+	plan := f.prepareUndo(op, nil)
+	f.put("k/2 99", "theirs")
+	want := f.dump("")
+	if _, err := plan.Apply(f.Context(), nil); !errors.As(err, new(*restore.SplitError)) {
+		t.Errorf("after a write since the preview, Apply returns %v; want a SplitError", err)
+	}
+	f.expect("", want)
+
+	f.undoWith(op, func(o *restore.Options) { o.Overwrite = true })
 	f.expect("", nil)
 }

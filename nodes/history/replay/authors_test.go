@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"dht/events"
+	"dht/events/intent"
 	"dht/nodes/history"
 	"dht/nodes/history/replay"
 )
@@ -209,6 +210,33 @@ func TestStateAt_Undo(t *testing.T) {
 		if got != tc.want {
 			t.Errorf("%s: got %q, want %q", name, got, tc.want)
 		}
+	}
+}
+
+// At one copy, a commit that another node has marked early advances the keys that were written before its lock.
+func TestStateAt_UndoOfAnAdvancedKey(t *testing.T) {
+	lockOf := func(key string, ballot byte, state intent.State, marked int64) history.Line {
+		in := intent.Intent{Transaction: events.LastAt(time.UnixMilli(at)), Primary: []byte("p"), State: state}
+		l := put(key, string(in.Encode()), ballot, marked)
+		l.Expires = events.IntentExpires
+		return l
+	}
+	own := by("c:1", put("k", "new", 2, 50), put("created", "new", 3, 50))
+	c := journals{
+		"a": {put("k", "old", 1, -60_000), own[0], own[1], lockOf("s", 4, intent.Pending, 50)},
+		"b": {lockOf("p", 5, intent.Committed, 0)},
+	}.cluster(1)
+	if got := describeState(c); !strings.Contains(got, "k=new") {
+		t.Fatalf("the state is %q, so the key is not advanced", got)
+	}
+
+	undo := &replay.Undo{Author: "c:1", Until: time.UnixMilli(at + 50), Found: func([]byte, events.Version, bool) {}}
+	got := ""
+	for r, err := range c.StateAt(at, replay.Selection{Keys: [][]byte{[]byte("created"), []byte("k")}, Undo: undo}) {
+		got += fmt.Sprintf("%s=%s %v", r.Key, r.Value, err)
+	}
+	if want := "k=old <nil>"; got != want {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -47,7 +47,12 @@ func (s *state) decideKey(name []byte, all transactions, due int64) (value *held
 		return v, true
 	}
 
+	// A transaction may have advanced the key, so that the state would have the very writes that are to be undone.
 	k := s.key(name)
+	if v := s.marked[string(name)]; v != nil && k.chosen != nil && !k.chosen.isMarkedBy(s.at) {
+		return v, !k.uncertain
+	}
+
 	missing := s.missingOwners(name)
 	expiryTime := time.UnixMilli(s.expiry)
 	value = all.resolve(k.chosen)

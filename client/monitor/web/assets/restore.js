@@ -149,10 +149,12 @@ export class RestoreDialog {
     return [
       headline('warn', 'This transaction cannot be undone whole'),
       el('p', { class: 'notice' }, legible(incomplete)),
-      !changed && el('p', { class: 'hint' }, 'Start the nodes that are down, or undo it under Notable changes, for all keys.'),
+      !changed && el('p', { class: 'hint' }, this.#consent.overwrite
+        ? 'Undo the later transaction first.'
+        : 'Start the nodes that are down, or undo it under Notable changes, for all keys.'),
       el('p', { class: 'choices' },
         changed && offer('Also revert the later changes…', { overwrite: true }),
-        offer('Revert only the other keys…', { partial: true })),
+        offer('Revert only a part…', { partial: true })),
     ]
   }
 
