@@ -2,7 +2,6 @@ package client
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,34 +16,32 @@ import (
 	"dht/nodes/placement"
 )
 
-// This file has the two ways in which a [Client.Snapshot] reads history. An admin asks all nodes, and so depends on no
-// single one. Any other login has one node do that for it; see package moment.
+// This file has the two ways in which a [Client.Snapshot] reads history. An admin asks all nodes. Any other login has a
+// node do that for it; see package moment.
 
-// openSnapshotHistory returns the history of the keys with prefix from now on.
-func (c *Client) openSnapshotHistory(ctx context.Context, prefix []byte) (moment.Source, error) {
-	source, err := c.OpenMoment(ctx, prefix)
+// beginSnapshot returns the history of the keys with prefix, and the time from which that can be read.
+func (c *Client) beginSnapshot(ctx context.Context, prefix []byte) (moment.History, time.Time, error) {
+	h := c.SnapshotHistory(prefix)
+	now, err := h.Begin(ctx)
 	if !errors.Is(err, past.ErrNotAdmin) {
-		return source, err
+		return h, now, err
 	}
 
 	m, err := c.Map(ctx)
 	if err != nil {
-		return nil, err
+		return nil, now, err
 	}
-	var first error
+	remote := &moment.Remote{MaxBytes: c.transport.MaxMessage() / 2}
 	for _, node := range c.nearestNodes(m) {
-		send := func(ctx context.Context, body []byte) ([]byte, error) {
+		remote.Nodes = append(remote.Nodes, func(ctx context.Context, body []byte) ([]byte, error) {
 			return c.requestMoment(ctx, node, prefix, body)
-		}
-		if source, err = moment.Open(ctx, send, c.transport.MaxMessage()/2); err == nil {
-			return source, nil
-		}
-		first = cmp.Or(first, err)
+		})
 	}
-	return nil, cmp.Or(first, errNoNodeUp)
+	now, err = remote.Begin(ctx)
+	return remote, now, err
 }
 
-// requestMoment sends one request of a session to its node.
+// requestMoment sends one request of a job to its node.
 func (c *Client) requestMoment(ctx context.Context, node string, prefix, body []byte) ([]byte, error) {
 	var answers []events.Answer
 	request := func() error {
@@ -69,36 +66,30 @@ func (c *Client) requestMoment(ctx context.Context, node string, prefix, body []
 	return answers[0].Value, nil
 }
 
-// OpenMoment is for nodes, which read history on behalf of a client's [Client.Snapshot]. Programs call that instead.
-// Errors include those of [Client.Checkpoint].
-func (c *Client) OpenMoment(ctx context.Context, prefix []byte) (moment.Source, error) {
-	// A cached map also lets the first checkpoint leave out the nodes that it can do without.
-	if m, err := c.Map(ctx); err == nil && m.Copies() == events.EveryMatch {
-		return nil, fmt.Errorf(`%w: with copies = "every-match", keys have no history`, ErrNoHistory)
-	}
+// SnapshotHistory is for nodes, which read history on behalf of a client's [Client.Snapshot]. Programs call that
+// instead. Errors include those of [Client.Checkpoint].
+func (c *Client) SnapshotHistory(prefix []byte) moment.History { return ownHistory{c, prefix} }
 
-	h := &ownMoment{client: c, ctx: ctx, prefix: prefix}
-	var err error
-	if _, h.checked, err = h.checkpoint(); err != nil {
-		return nil, err
-	}
-	return h, nil
+// ownHistory is the [moment.History] of a client that may read history.
+type ownHistory struct {
+	client *Client
+	prefix []byte
 }
 
-// ownMoment is the [moment.Source] of a client that may read history.
-type ownMoment struct {
-	client *Client
-	ctx    context.Context
-	prefix []byte
+func (h ownHistory) Begin(ctx context.Context) (time.Time, error) {
+	// A cached map also lets the checkpoint leave out the nodes that it can do without.
+	if m, err := h.client.Map(ctx); err == nil && m.Copies() == events.EveryMatch {
+		return time.Time{}, fmt.Errorf(`%w: with copies = "every-match", keys have no history`, ErrNoHistory)
+	}
 
-	moment  time.Time // zero before the first check
-	checked time.Time // up to when the touched keys have been reported
+	_, now, err := h.checkpoint(ctx)
+	return now, err
 }
 
 // checkpoint is like [Client.Checkpoint], but does not wait long for a node that the others can do without, such as a
 // sleeping leaf. Each write is on a majority of its owners, and so on a node of the returned reader.
-func (h *ownMoment) checkpoint() (*past.Reader, time.Time, error) {
-	r, err := h.client.openHistoryUntil(h.ctx, nil, func(answered []events.Info) bool {
+func (h ownHistory) checkpoint(ctx context.Context) (*past.Reader, time.Time, error) {
+	r, err := h.client.openHistoryUntil(ctx, nil, func(answered []events.Info) bool {
 		m, _ := h.client.cachedMap()
 		if m == nil {
 			return false
@@ -110,32 +101,24 @@ func (h *ownMoment) checkpoint() (*past.Reader, time.Time, error) {
 		return nil, time.Time{}, err
 	}
 
-	now, err := r.Checkpoint(h.ctx)
+	now, err := r.Checkpoint(ctx)
 	return r, now, err
 }
 
-func (h *ownMoment) Touched(visit func(key []byte)) error {
-	r, now, err := h.checkpoint()
+func (h ownHistory) Touched(ctx context.Context, since time.Time, visit func(key []byte)) (time.Time, error) {
+	r, now, err := h.checkpoint(ctx)
 	if err != nil {
-		return err
+		return now, err
 	}
-
-	err = replayCluster(r).TouchedSince(h.checked.UnixMilli(), h.prefix, visit)
-	h.checked = now
-	if h.moment.IsZero() {
-		h.moment = now
-	}
-	return err
+	return now, replayCluster(r).TouchedSince(since.UnixMilli(), h.prefix, visit)
 }
 
-func (h *ownMoment) Past(keys [][]byte) iter.Seq2[events.Record, error] {
+func (h ownHistory) Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		for item, err := range h.client.DumpAt(h.ctx, h.moment, DumpAtOptions{Keys: keys}) {
+		for item, err := range h.client.DumpAt(ctx, at, DumpAtOptions{Keys: keys}) {
 			if !yield(events.Record{Key: item.Key, Value: item.Value, Version: item.Version, Expires: item.Expires}, err) {
 				return
 			}
 		}
 	}
 }
-
-func (*ownMoment) Close() {}

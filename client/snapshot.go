@@ -8,6 +8,7 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/zeebo/xxh3"
 
@@ -32,18 +33,15 @@ import (
 // That state has every write that was acknowledged before the call, and each transaction completely or not at all. It
 // may lack keys that expire during the call.
 //
-// A snapshot needs the history of a majority of each key's owners. For a login that is not an admin's, it also needs one
-// node to stay up. Once it lacks those, it calls degraded with the cause, such as [ErrNoHistory], and continues as a
-// plain dump.
+// A snapshot needs the history of a majority of each key's owners. Once it lacks that, it calls degraded with the
+// cause, such as [ErrNoHistory], and continues as a plain dump.
 func (c *Client) Snapshot(ctx context.Context, prefix []byte, degraded func(cause error)) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
 		s := snapshot{client: c, ctx: ctx, yield: yield, degraded: degraded}
 		s.touched = map[xxh3.Uint128][]byte{}
 
 		var err error
-		if s.history, err = c.openSnapshotHistory(ctx, prefix); err == nil {
-			defer s.history.Close()
-		}
+		s.history, s.checked, err = c.beginSnapshot(ctx, prefix)
 		s.degradeOn(err)
 
 		for item, err := range c.Dump(ctx, "", prefix) {
@@ -64,8 +62,10 @@ type snapshot struct {
 	yield    func(Item, error) bool
 	degraded func(cause error)
 
-	history moment.Source
-	isPlain bool // history has failed, so items pass unchecked
+	history moment.History
+	isPlain bool      // history has failed, so items pass unchecked
+	moment  time.Time // zero before the first release
+	checked time.Time // up to when touched is complete
 
 	held      []Item
 	heldBytes int
@@ -126,12 +126,17 @@ func (s *snapshot) release() bool {
 }
 
 // findTouched adds the keys that the nodes have touched since the last check.
-func (s *snapshot) findTouched() error {
-	return s.history.Touched(func(key []byte) {
+func (s *snapshot) findTouched() (err error) {
+	s.checked, err = s.history.Touched(s.ctx, s.checked, func(key []byte) {
 		if id := xxh3.Hash128(key); s.touched[id] == nil {
 			s.touched[id] = bytes.Clone(key)
 		}
 	})
+
+	if s.moment.IsZero() {
+		s.moment = s.checked
+	}
+	return err
 }
 
 // finish yields the touched keys that are still missing: from history if it can, and otherwise as they are now.
@@ -151,14 +156,14 @@ func (s *snapshot) finish() {
 // yieldPast yields the touched keys as they were at the snapshot's moment, and forgets those.
 func (s *snapshot) yieldPast() bool {
 	keys := slices.Collect(maps.Values(s.touched))
-	for record, err := range s.history.Past(keys) {
+	for record, err := range s.history.Past(s.ctx, s.moment, keys) {
 		if err != nil {
 			s.degradeOn(err)
 			break
 		}
 
 		id := xxh3.Hash128(record.Key)
-		if s.touched[id] == nil { // it was yielded before it was touched
+		if s.touched[id] == nil { // it comes again, because another node has taken over
 			continue
 		}
 		delete(s.touched, id)

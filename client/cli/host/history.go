@@ -3,8 +3,10 @@ package host
 import (
 	"cmp"
 	"context"
+	"sync"
 	"time"
 
+	"dht/client"
 	"dht/client/internal/moment"
 	"dht/configs"
 	"dht/events"
@@ -36,37 +38,30 @@ func historyClock(c *events.Calendar) func() time.Time {
 	}
 }
 
-// openSnapshots returns the function for [replica.Options.Snapshots]. Each session reads history with a client of its
-// own, which has the node's login.
+// openSnapshots returns the function for [replica.Options.Snapshots].
 func (n *Node) openSnapshots() func(prefix, body []byte) ([]byte, error) {
-	server := moment.NewServer(func(ctx context.Context, prefix []byte) (moment.Source, error) {
-		c, closeClient, err := n.newClient(ctx, "snapshot")
-		if err != nil {
-			return nil, err
+	// Its jobs share a client with the node's login, which the first one opens.
+	var mu sync.Mutex
+	var c *client.Client
+	closeClient := func() error { return nil }
+	server := moment.NewServer(func(ctx context.Context, prefix []byte) (moment.History, error) {
+		mu.Lock()
+		defer mu.Unlock()
+		if c == nil {
+			opened, closeOpened, err := n.newClient(ctx, "snapshots")
+			if err != nil {
+				return nil, err
+			}
+			c, closeClient = opened, closeOpened
 		}
-		source, err := c.OpenMoment(ctx, prefix)
-		if err != nil {
-			_ = closeClient()
-			return nil, err
-		}
-		return sourceWithClient{source, closeClient}, nil
+		return c.SnapshotHistory(prefix), nil
 	})
 
-	// The sessions end with the watchers, before the connections that they use.
+	// The jobs end with the watchers, before the connections that they use.
 	n.addWatchers(func(ctx context.Context) {
 		<-ctx.Done()
 		server.Close()
+		_ = closeClient() // it has only read
 	})
 	return server.Serve
-}
-
-// sourceWithClient is a source that owns its client.
-type sourceWithClient struct {
-	moment.Source
-	closeClient func() error
-}
-
-func (s sourceWithClient) Close() {
-	s.Source.Close()
-	_ = s.closeClient() // it has only read
 }

@@ -1,6 +1,7 @@
 package host_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -74,18 +75,17 @@ func TestSnapshot_WithoutAnAdmin(t *testing.T) {
 	}
 }
 
-// A node confines a session to the keys that its client may list, whatever that requests.
-func TestSnapshot_SessionOfALimitedLogin(t *testing.T) {
+// A node confines its jobs to the keys that their client may list, and to the time since that began.
+func TestSnapshot_JobsOfALimitedLogin(t *testing.T) {
 	needs.Time(t)
 	t.Parallel()
 	l := newSecured(t)
-	subjects := events.NewSubjects(l.config.Prefix)
-	open := func(prefix string) (moment.Source, error) {
-		conn := l.logInToNATS(t, "alice")
-		return moment.Open(t.Context(), func(ctx context.Context, body []byte) ([]byte, error) {
+	subject := events.NewSubjects(l.config.Prefix).Of("alice").Node("linux", events.OpKeys)
+	conn := l.logInToNATS(t, "alice")
+	historyOf := func(prefix string) moment.History {
+		send := func(ctx context.Context, body []byte) ([]byte, error) {
 			r := events.Request{Prefix: []byte(prefix), Snapshot: true, After: body}
-			reply, err := conn.RequestWithContext(ctx, subjects.Of("alice").Node("linux", events.OpKeys),
-				events.AppendRequests(nil, r))
+			reply, err := conn.RequestWithContext(ctx, subject, events.AppendRequests(nil, r))
 			if err != nil {
 				return nil, err
 			}
@@ -94,18 +94,19 @@ func TestSnapshot_SessionOfALimitedLogin(t *testing.T) {
 				return nil, err
 			}
 			return answers[0].Value, answers[0].Err()
-		}, 1<<16)
+		}
+		return &moment.Remote{Nodes: []moment.Send{send}, MaxBytes: 1 << 16}
 	}
 
-	if _, err := open("bob/"); !errors.Is(err, events.ErrRefused) {
-		t.Errorf("a session for another user's keys: got %v, want ErrRefused", err)
+	if _, err := historyOf("bob/").Begin(t.Context()); !errors.Is(err, events.ErrRefused) {
+		t.Errorf("the history of another user's keys: got %v, want ErrRefused", err)
 	}
 
-	source, err := open("")
+	h := historyOf("")
+	begun, err := h.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer source.Close()
 	err = l.connect(t, "admin").Commit(t.Context(),
 		client.PutEntry([]byte("alice/k"), []byte("own")), client.PutEntry([]byte("bob/k"), []byte("secret")))
 	if err != nil {
@@ -113,13 +114,16 @@ func TestSnapshot_SessionOfALimitedLogin(t *testing.T) {
 	}
 
 	var got []string
-	if err := source.Touched(func(key []byte) { got = append(got, string(key)) }); err != nil {
+	now, err := h.Touched(t.Context(), begun, func(key []byte) { got = append(got, string(key)) })
+	if err != nil {
 		t.Fatal(err)
 	}
-	for r, err := range source.Past([][]byte{[]byte("bob/k")}) {
-		got = append(got, fmt.Sprintf("%s=%s %v", r.Key, r.Value, err))
+	for _, keys := range []string{"", "alice/k", "alice/k bob/k"} {
+		for r, err := range h.Past(t.Context(), now, bytes.Fields([]byte(keys))) {
+			got = append(got, fmt.Sprintf("%s=%s %v", r.Key, r.Value, errors.Is(err, events.ErrRefused)))
+		}
 	}
-	if want := "[alice/k alice/k=own <nil>]"; fmt.Sprint(got) != want {
-		t.Errorf("the session yields %v, want %s", got, want)
+	if want := "[alice/k alice/k=own false = true]"; fmt.Sprint(got) != want {
+		t.Errorf("the jobs yield %v, want %s", got, want)
 	}
 }

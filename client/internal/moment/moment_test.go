@@ -3,11 +3,11 @@ package moment
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,31 +15,31 @@ import (
 	"dht/events"
 )
 
-// script is a source whose checks report the listed keys, and in whose past each key has a long value.
+// script is a history in which the listed keys are touched, and each key has a long value.
 type script struct {
-	checks  [][]string
-	failure error // of a check beyond those
-	closed  atomic.Int32
+	touched []string
+	failure error // of Touched and Past
 }
 
-func valueOf(key []byte) []byte { return bytes.Repeat(key, 700_000) }
+func valueOf(key []byte) []byte { return bytes.Repeat(key[:1], 700_000/len(key)) }
 
-func (s *script) Touched(visit func(key []byte)) error {
-	time.Sleep(time.Minute) // in virtual time; much longer than any request may take
-	if len(s.checks) == 0 {
-		return s.failure
+func (script) Begin(context.Context) (time.Time, error) { return time.Now(), nil }
+
+func (s script) Touched(ctx context.Context, _ time.Time, visit func(key []byte)) (time.Time, error) {
+	select {
+	case <-time.After(time.Minute): // in virtual time; much longer than any request may take
+	case <-ctx.Done():
 	}
-	for _, key := range s.checks[0] {
+	for _, key := range s.touched {
 		visit([]byte(key))
 	}
-	s.checks = s.checks[1:]
-	return nil
+	return time.Now(), s.failure
 }
 
-func (s *script) Past(keys [][]byte) iter.Seq2[events.Record, error] {
+func (s script) Past(_ context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
 		for _, key := range keys {
-			if !yield(events.Record{Key: key, Value: valueOf(key), Expires: 7}, nil) {
+			if !yield(events.Record{Key: key, Value: valueOf(key), Expires: at.UnixMilli()}, nil) {
 				return
 			}
 		}
@@ -49,131 +49,187 @@ func (s *script) Past(keys [][]byte) iter.Seq2[events.Record, error] {
 	}
 }
 
-func (s *script) Close() { s.closed.Add(1) }
+const maxReply = 100_000
 
-// withServer runs test in virtual time. Each of its requests is delivered twice.
-func withServer(t *testing.T, source *script, test func(t *testing.T, s *Server, open func() (Source, error))) {
-	synctest.Test(t, func(t *testing.T) {
-		s := NewServer(func(context.Context, []byte) (Source, error) { return source, nil })
-		defer s.Close()
-
-		const maxBytes = 100_000
-		send := func(_ context.Context, body []byte) ([]byte, error) {
-			_, _ = s.Serve(nil, body)
-			part, err := s.Serve(nil, body)
-			if len(part) > maxBytes {
-				t.Errorf("a reply has %d bytes", len(part))
-			}
-			return part, err
-		}
-		test(t, s, func() (Source, error) { return Open(t.Context(), send, maxBytes) })
-	})
+// node is a server whose requests are each delivered twice.
+type node struct {
+	*Server
+	t      *testing.T
+	isDown bool
 }
 
-func mustOpen(t *testing.T, open func() (Source, error)) Source {
+func newNode(t *testing.T, h History) *node {
+	n := &node{Server: NewServer(func(context.Context, []byte) (History, error) { return h, nil }), t: t}
+	t.Cleanup(n.Close)
+	return n
+}
+
+func (n *node) send(_ context.Context, body []byte) ([]byte, error) {
+	if n.isDown {
+		return nil, events.ErrOwnerOffline
+	}
+	_, _ = n.Serve(nil, body)
+	part, err := n.Serve(nil, body)
+	if len(part) > maxReply || len(body) > maxReply {
+		n.t.Errorf("a request has %d bytes, and its reply %d", len(body), len(part))
+	}
+	return part, err
+}
+
+func begin(t *testing.T, nodes ...*node) (*Remote, time.Time) {
 	t.Helper()
-	source, err := open()
+	r := &Remote{MaxBytes: maxReply}
+	for _, n := range nodes {
+		r.Nodes = append(r.Nodes, n.send)
+	}
+	begun, err := r.Begin(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return source
+	return r, begun
 }
 
-func touched(source Source) (string, error) {
+func touched(t *testing.T, r *Remote, since time.Time) (string, time.Time, error) {
 	var keys []string
-	err := source.Touched(func(key []byte) { keys = append(keys, string(key)) })
-	return strings.Join(keys, " "), err
+	now, err := r.Touched(t.Context(), since, func(key []byte) { keys = append(keys, string(key)) })
+	return strings.Join(keys, " "), now, err
 }
 
-func TestSession(t *testing.T) {
-	for _, failure := range []error{nil, errors.New("c is uncertain")} {
-		local := &script{checks: [][]string{{"a", "b", "a"}, {}, {"b", "c"}}, failure: failure}
-		withServer(t, local, func(t *testing.T, _ *Server, open func() (Source, error)) {
-			source := mustOpen(t, open)
-			for _, want := range []string{"a b", "", "c"} {
-				if got, err := touched(source); got != want || err != nil {
-					t.Errorf("touched: got %q, %v; want %q", got, err, want)
-				}
+// readPast returns the number of records, and the last error. It calls meanwhile after each record.
+func readPast(t *testing.T, r *Remote, at time.Time, keys [][]byte, meanwhile func()) (n int, last error) {
+	for record, err := range r.Past(t.Context(), at, keys) {
+		if err != nil {
+			return n, err
+		}
+		if !bytes.Equal(record.Value, valueOf(record.Key)) || record.Expires != at.UnixMilli() {
+			t.Errorf("%.9s has %d bytes, and is of the time %d", record.Key, len(record.Value), record.Expires)
+		}
+		n++
+		meanwhile()
+	}
+	return n, nil
+}
+
+func longKeys(n int) (keys [][]byte) {
+	for i := range n {
+		keys = append(keys, fmt.Appendf(nil, "%01000d", i))
+	}
+	return keys
+}
+
+func TestRemote(t *testing.T) {
+	for _, failure := range []error{nil, errors.New("mac is down")} {
+		synctest.Test(t, func(t *testing.T) {
+			n := newNode(t, script{touched: []string{"a", "b", "a"}, failure: failure})
+			r, begun := begin(t, n)
+			keys, now, err := touched(t, r, begun)
+			if keys != "a b" || fmt.Sprint(err) != fmt.Sprint(failure) || (err == nil && now.Sub(begun) < time.Minute) {
+				t.Errorf("touched: got %q until %v, and %v; want a b and %v", keys, now.Sub(begun), err, failure)
 			}
 
-			var keys string
-			var last error
-			for r, err := range source.Past(nil) {
-				if last = err; err == nil && (!bytes.Equal(r.Value, valueOf(r.Key)) || r.Expires != 7) {
-					t.Errorf("%s has %d bytes, and expires at %d", r.Key, len(r.Value), r.Expires)
-				}
-				keys += string(r.Key)
+			r, begun = begin(t, n)
+			wanted := append(longKeys(500), []byte("a"), []byte("b"))
+			if got, err := readPast(t, r, begun, wanted, func() {}); got != len(wanted) || fmt.Sprint(err) != fmt.Sprint(failure) {
+				t.Errorf("the past has %d keys, and ends with %v; want %d and %v", got, err, len(wanted), failure)
 			}
-			if keys != "abc" || fmt.Sprint(last) != fmt.Sprint(failure) {
-				t.Errorf("the past has %q, and ends with %v; want abc and %v", keys, last, failure)
+			if len(n.jobs) > 0 {
+				t.Errorf("%d jobs are left", len(n.jobs))
 			}
 		})
 	}
 }
 
-func TestSession_FailedCheck(t *testing.T) {
-	var many []string
-	for i := range maxTouchedBytes / 2000 {
-		many = append(many, fmt.Sprintf("%01000d", i))
-	}
+func TestRemote_OutlastsANode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := script{touched: []string{"a"}}
+		first, second := newNode(t, h), newNode(t, h)
+		r, begun := begin(t, first, second)
+		_, now, _ := touched(t, r, begun)
 
-	for want, local := range map[string]*script{
-		"mac is down":   {failure: errors.New("mac is down")},
-		"too many keys": {checks: [][]string{many}},
-	} {
-		withServer(t, local, func(t *testing.T, _ *Server, open func() (Source, error)) {
-			if _, err := touched(mustOpen(t, open)); err == nil || !strings.Contains(err.Error(), want) {
-				t.Errorf("got %v, want %q", err, want)
-			}
-		})
-	}
+		// The second node repeats the first key.
+		got, err := readPast(t, r, now, bytes.Fields([]byte("a b c")), func() { first.isDown = true })
+		if got != 4 || err != nil {
+			t.Errorf("got %d records and %v, want 4", got, err)
+		}
+		second.isDown = true
+		if _, _, err := touched(t, r, now); !errors.Is(err, events.ErrOwnerOffline) {
+			t.Errorf("without both nodes: got %v, want ErrOwnerOffline", err)
+		}
+
+		begin(t, first, second, newNode(t, h))
+	})
 }
 
-func TestServer_LimitsSessions(t *testing.T) {
-	local := &script{}
-	withServer(t, local, func(t *testing.T, _ *Server, open func() (Source, error)) {
-		first := mustOpen(t, open)
-		second := mustOpen(t, open)
-		for range maxSessions - 2 {
-			mustOpen(t, open)
-		}
-		if _, err := open(); !errors.Is(err, events.ErrBusy) {
-			t.Errorf("one more session: got %v, want ErrBusy", err)
-		}
-
-		first.Close()
-		synctest.Wait()
-		active := mustOpen(t, open)
-
-		// A session that has expired must not start again, because it would miss the writes in between.
-		for range 2 * maxIdle / time.Minute {
-			if _, err := touched(active); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if _, err := touched(second); !errors.Is(err, events.ErrRefused) || local.closed.Load() != maxSessions {
-			t.Errorf("after a pause: got %v and %d closed sources, want ErrRefused and %d", err, local.closed.Load(), maxSessions)
+func TestServer_LimitsKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, begun := begin(t, newNode(t, script{}))
+		if _, err := readPast(t, r, begun, longKeys(maxKeyBytes/1000), func() {}); !errors.Is(err, events.ErrTooLarge) {
+			t.Errorf("got %v, want ErrTooLarge", err)
 		}
 	})
 }
 
-// A session belongs to its prefix, by which each request is authorized.
-func TestServer_SeparatesPrefixes(t *testing.T) {
-	withServer(t, &script{}, func(t *testing.T, s *Server, _ func() (Source, error)) {
-		_, _ = s.Serve([]byte("bob/"), []byte(`{"session":"1"}`))
+// The jobs of clients that have died give way to others.
+func TestServer_LimitsJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t, script{})
+		start := func(job int) error {
+			_, err := n.Serve(nil, fmt.Appendf(nil, `{"job":"%d","step":"begin"}`, job))
+			return err
+		}
+		for i := range maxJobs {
+			_ = start(i)
+		}
+		if err := start(maxJobs); !errors.Is(err, events.ErrBusy) {
+			t.Errorf("one more job: got %v, want ErrBusy", err)
+		}
+
+		time.Sleep(minIdle) // in virtual time
+		begin(t, n)
+		time.Sleep(maxIdle)
+		synctest.Wait()
+		if len(n.jobs) > 0 {
+			t.Errorf("%d jobs have not expired", len(n.jobs))
+		}
+	})
+}
+
+func TestServer_Refusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t, script{})
+		const begun = 1_000_000
+		own := n.issue("bob/", begun)
+		earlier := ticket{begun - 1, own.Signature}
+		day := maxTicketAge.Milliseconds()
+
+		serve := func(prefix string, r request) error {
+			body, _ := json.Marshal(r)
+			_, err := n.Serve([]byte(prefix), body)
+			return err
+		}
+		if err := serve("bob/", request{Job: "running", Step: stepPast, Ticket: own, Time: begun}); err != nil {
+			t.Fatal(err)
+		}
 		synctest.Wait()
 
-		next := []byte(`{"session":"1","offset":1,"max_bytes":1}`)
-		if part, err := s.Serve([]byte("alice/"), next); err == nil {
-			t.Errorf("another prefix gets %q", part)
-		}
-		if part, err := s.Serve([]byte("bob/"), next); err != nil || len(part) != 1 {
-			t.Errorf("the session's prefix gets %q, %v", part, err)
-		}
-
-		for _, bad := range []string{`{"session":"1"}`, `{"session":"1","offset":9999}`, `[`} {
-			if _, err := s.Serve([]byte("bob/"), []byte(bad)); !errors.Is(err, events.ErrBadRequest) {
-				t.Errorf("%s: got %v, want ErrBadRequest", bad, err)
+		for name, tt := range map[string]struct {
+			prefix string
+			r      request
+		}{
+			"no ticket":               {"bob/", request{Step: stepTouched, Time: 1}},
+			"a time before the start": {"bob/", request{Step: stepPast, Ticket: own, Time: begun - 1}},
+			"an old ticket":           {"bob/", request{Step: stepPast, Ticket: own, Time: begun + day + 1}},
+			"a changed ticket":        {"bob/", request{Step: stepPast, Ticket: earlier, Time: begun}},
+			"another prefix":          {"alice/", request{Step: stepPast, Ticket: own, Time: begun}},
+			"another node's ticket":   {"bob/", request{Step: stepPast, Ticket: newNode(t, nil).issue("bob/", begun), Time: begun}},
+			"the job of another":      {"alice/", request{Job: "running", Step: stepBegin, Offset: 1}},
+			"a wrong offset":          {"bob/", request{Job: "running", Offset: 1 << 20}},
+			"a job that has expired":  {"bob/", request{Step: stepPast, Ticket: own, Time: begun, FirstKey: 1}},
+			"a foreign key": {"bob/", request{Job: "keys", Step: stepPast, Ticket: own, Time: begun,
+				Keys: [][]byte{[]byte("alice/k")}}},
+		} {
+			if serve(tt.prefix, tt.r) == nil {
+				t.Errorf("%s is accepted", name)
 			}
 		}
 	})

@@ -1,6 +1,7 @@
 package moment
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/gob"
@@ -8,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 	"time"
 
 	"dht/client/internal/past"
@@ -16,44 +18,71 @@ import (
 	"dht/events/util/sleep"
 )
 
-// Send delivers the body of a request to [Server.Serve], and returns its result.
+// Send delivers the body of a request to the [Server.Serve] of one node, and returns its result.
 type Send func(ctx context.Context, body []byte) ([]byte, error)
 
-// remote is the [Source] of a session on a node.
-type remote struct {
-	ctx      context.Context
-	send     Send
-	maxBytes int // of a reply
+// Remote is the [History] that some nodes provide. It is not safe for concurrent use.
+type Remote struct {
+	Nodes    []Send // the preferred one first
+	MaxBytes int    // of a reply
 
-	request request // the next one
-	size    past.BatchSizer
-	unread  []byte
-	in      *gob.Decoder
+	holders []holder // the nodes that have issued a ticket, and have not failed since
 }
 
-// Open begins a session, which lasts at most as long as ctx. maxBytes limits each reply.
-func Open(ctx context.Context, send Send, maxBytes int) (Source, error) {
-	r := &remote{ctx: ctx, send: send, maxBytes: maxBytes, request: request{Session: rand.Text()}}
-	r.in = gob.NewDecoder(r)
-	if err := r.readStep(func(element) bool { return true }); err != nil {
-		r.Close()
-		return nil, err
+type holder struct {
+	send   Send
+	ticket ticket
+}
+
+// wantedTickets allows for the failure of one node. A cluster with three copies survives no more.
+const wantedTickets = 2
+
+// Begin implements [History]. It succeeds if one node does.
+func (r *Remote) Begin(ctx context.Context) (time.Time, error) {
+	var first error
+	var latest int64
+	for rest := r.Nodes; len(rest) > 0 && len(r.holders) == 0; {
+		nodes := rest[:min(len(rest), wantedTickets)]
+		rest = rest[len(nodes):]
+
+		ends := make([]element, len(nodes))
+		errs := make([]error, len(nodes))
+		var calls sync.WaitGroup
+		for i, send := range nodes {
+			calls.Go(func() { ends[i], errs[i] = r.runJob(ctx, send, request{Step: stepBegin}, nil, nil) })
+		}
+		calls.Wait()
+
+		for i, send := range nodes {
+			first = cmp.Or(first, errs[i])
+			if errs[i] == nil {
+				r.holders = append(r.holders, holder{send, ends[i].Ticket})
+				latest = max(latest, ends[i].Time)
+			}
+		}
 	}
-	return r, nil
+
+	if len(r.holders) == 0 {
+		return time.Time{}, cmp.Or(first, errNoNode)
+	}
+	return time.UnixMilli(latest), nil
 }
 
-func (r *remote) Touched(visit func(key []byte)) error {
-	r.request.Checks++
-	return r.readStep(func(e element) bool {
+var errNoNode = fmt.Errorf("%w: no node is up: see dht status", events.ErrOwnerOffline)
+
+// Touched implements [History].
+func (r *Remote) Touched(ctx context.Context, since time.Time, visit func(key []byte)) (time.Time, error) {
+	end, err := r.runOnAny(ctx, request{Step: stepTouched, Time: since.UnixMilli()}, nil, func(e element) bool {
 		visit(e.Key)
 		return true
 	})
+	return time.UnixMilli(end.Time), err
 }
 
-func (r *remote) Past([][]byte) iter.Seq2[events.Record, error] {
+// Past implements [History].
+func (r *Remote) Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		r.request.Past = true
-		err := r.readStep(func(e element) bool {
+		_, err := r.runOnAny(ctx, request{Step: stepPast, Time: at.UnixMilli()}, keys, func(e element) bool {
 			return yield(events.Record{Key: e.Key, Value: e.Value, Version: e.Version, Expires: e.Expires}, nil)
 		})
 		if err != nil {
@@ -62,55 +91,110 @@ func (r *remote) Past([][]byte) iter.Seq2[events.Record, error] {
 	}
 }
 
-// Close tries to free the node's session, which otherwise expires.
-func (r *remote) Close() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), time.Second)
-	defer cancel()
-	r.request.Close = true
-	_, _ = r.exchange(ctx)
+// runOnAny is like runJob on the first node that has a ticket. If that fails, the next one starts the job anew.
+func (r *Remote) runOnAny(ctx context.Context, q request, keys [][]byte, visit func(element) bool) (element, error) {
+	var first error
+	for ; len(r.holders) > 0; r.holders = r.holders[1:] {
+		q.Ticket = r.holders[0].ticket
+		end, err := r.runJob(ctx, r.holders[0].send, q, keys, visit)
+		if err == nil {
+			return end, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return element{}, cmp.Or(first, errNoNode)
 }
 
-// readStep calls visit for each element of the current step, until that returns false.
-func (r *remote) readStep(visit func(element) bool) error {
-	for {
+// runJob has a node execute q. It calls visit for each element until that returns false, and returns the last one.
+func (r *Remote) runJob(ctx context.Context, send Send, q request, keys [][]byte,
+	visit func(element) bool) (element, error) {
+	q.Job = rand.Text()
+	q.AllKeys = len(keys)
+	s := &stream{ctx: ctx, send: send, maxBytes: r.MaxBytes, request: q, unsent: keys}
+	defer s.close()
+
+	for in := gob.NewDecoder(s); ; {
 		var e element
-		switch err := r.in.Decode(&e); {
+		switch err := in.Decode(&e); {
 		case err != nil:
-			return fmt.Errorf("read history through a node: %w", err)
+			return e, fmt.Errorf("read history through a node: %w", err)
 		case e.Error != "":
-			return errors.New(e.Error)
-		case e.End, !visit(e):
-			return nil
+			return e, errors.New(e.Error)
+		case e.End, visit != nil && !visit(e):
+			return e, nil
 		}
 	}
 }
 
-// Read returns the next bytes of the stream, and polls the node until it has some.
-func (r *remote) Read(p []byte) (int, error) {
-	for attempt := 0; len(r.unread) == 0; attempt++ {
+// stream is the result of one job.
+type stream struct {
+	ctx      context.Context
+	send     Send
+	maxBytes int
+
+	request  request  // the next one
+	unsent   [][]byte // keys
+	size     past.BatchSizer
+	unread   []byte
+	isBroken bool // the node has not answered
+}
+
+// Read returns the next bytes, and polls the node until it has some.
+func (s *stream) Read(p []byte) (int, error) {
+	for attempt := 0; len(s.unread) == 0; {
 		if attempt > 0 {
-			if err := sleep.For(r.ctx, backoff.Delay(2*time.Millisecond, 200*time.Millisecond, attempt)); err != nil {
+			if err := sleep.For(s.ctx, backoff.Delay(time.Millisecond, 200*time.Millisecond, attempt)); err != nil {
 				return 0, err
 			}
 		}
+		if len(s.unsent) == 0 {
+			attempt++
+		}
 
-		start := time.Now()
-		r.request.MaxBytes = min(r.size.Bytes(), r.maxBytes)
-		part, err := r.exchange(r.ctx)
-		if err != nil {
+		if err := s.fetch(); err != nil {
+			s.isBroken = errors.Is(err, events.ErrOwnerOffline)
 			return 0, err
 		}
-		r.size.Adapt(len(part), time.Since(start))
-		r.request.Offset += len(part)
-		r.unread = part
 	}
 
-	n := copy(p, r.unread)
-	r.unread = r.unread[n:]
+	n := copy(p, s.unread)
+	s.unread = s.unread[n:]
 	return n, nil
 }
 
-func (r *remote) exchange(ctx context.Context) ([]byte, error) {
-	body, _ := json.Marshal(r.request) // its types cannot fail
-	return r.send(ctx, body)
+// fetch sends the next keys, if any are left, and receives the next part.
+func (s *stream) fetch() error {
+	// A key is encoded in base64 twice, and the request must suit a slow link.
+	const maxKeyBytes = 16 << 10
+	q := &s.request
+	q.FirstKey += len(q.Keys)
+	q.Keys = nil
+	for size := 0; len(s.unsent) > 0 && size < maxKeyBytes; s.unsent = s.unsent[1:] {
+		q.Keys = append(q.Keys, s.unsent[0])
+		size += len(s.unsent[0]) + len(`"",`)
+	}
+
+	start := time.Now()
+	q.MaxBytes = min(s.size.Bytes(), s.maxBytes)
+	body, _ := json.Marshal(q) // its types cannot fail
+	part, err := s.send(s.ctx, body)
+	if err != nil {
+		return err
+	}
+
+	s.size.Adapt(len(part), time.Since(start))
+	q.Offset += len(part)
+	s.unread = part
+	return nil
+}
+
+// close tries to free the node's job, which otherwise expires.
+func (s *stream) close() {
+	if s.isBroken {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(s.ctx), time.Second)
+	defer cancel()
+	body, _ := json.Marshal(request{Job: s.request.Job, Close: true})
+	_, _ = s.send(ctx, body)
 }

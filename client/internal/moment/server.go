@@ -1,8 +1,10 @@
 package moment
 
 import (
-	"bytes"
 	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
 	"encoding/gob"
 	"encoding/json"
 	"errors"
@@ -14,37 +16,35 @@ import (
 )
 
 const (
-	maxSessions = 32
-	maxIdle     = 10 * time.Minute // a dump pauses while its output is blocked
-	maxBuffered = 1 << 20          // bytes of a stream that wait for the client, apart from one element
+	maxJobs = 16
+	// A job without requests ends after maxIdle, or after minIdle if another needs its place. Its client may have died,
+	// or its output may be blocked.
+	minIdle = 2 * time.Second
+	maxIdle = 10 * time.Minute
 
-	// maxTouchedBytes bounds the node's memory for the keys of a session. The past state takes several times as much.
-	maxTouchedBytes = 32 << 20
-	touchedOverhead = 64
+	maxTicketAge = 24 * time.Hour
 )
 
-var errTooBusy = fmt.Errorf("%w: too many keys were written meanwhile for a node to keep track of them; "+
-	"use an admin's login", events.ErrTooLarge)
-
-// Server runs the sessions of one node. It is safe for concurrent use.
+// Server runs the jobs of one node. It is safe for concurrent use.
 type Server struct {
-	open    func(ctx context.Context, prefix []byte) (Source, error)
+	open    func(ctx context.Context, prefix []byte) (History, error)
+	secret  string // signs tickets
 	running sync.WaitGroup
 
-	mu       sync.Mutex
-	sessions map[sessionID]*session // nil after Close
+	mu   sync.Mutex
+	jobs map[jobID]*job // nil after Close
 }
 
-// sessionID includes the prefix, because a request is authorized by that.
-type sessionID struct{ name, prefix string }
+// jobID includes the prefix, because a request is authorized by that.
+type jobID struct{ name, prefix string }
 
-// NewServer returns a server that reads history through open. A source must end its work when ctx is done.
-func NewServer(open func(ctx context.Context, prefix []byte) (Source, error)) *Server {
-	return &Server{open: open, sessions: map[sessionID]*session{}}
+// NewServer returns a server that reads history through open. Its calls of a [History] need no Begin.
+func NewServer(open func(ctx context.Context, prefix []byte) (History, error)) *Server {
+	return &Server{open: open, secret: rand.Text(), jobs: map[jobID]*job{}}
 }
 
-// Serve returns the next part of a session's stream, which may be empty. The caller has checked that the client may
-// read all keys with prefix. Serve does not block.
+// Serve returns the next part of a job's stream, which may be empty. The caller has checked that the client may read
+// all keys with prefix. Serve does not block.
 func (s *Server) Serve(prefix, body []byte) ([]byte, error) {
 	var r request
 	if err := json.Unmarshal(body, &r); err != nil {
@@ -53,196 +53,161 @@ func (s *Server) Serve(prefix, body []byte) ([]byte, error) {
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id := sessionID{r.Session, string(prefix)}
-	switch isFirst := r.Offset == 0 && !r.Close; {
-	case s.sessions[id] != nil:
-	case s.sessions == nil, !isFirst:
-		return nil, fmt.Errorf("%w: the node has restarted, or the snapshot has paused for more than %v",
-			events.ErrRefused, maxIdle)
-	case len(s.sessions) >= maxSessions:
-		return nil, fmt.Errorf("%w: the node is serving %d other snapshots", events.ErrBusy, maxSessions)
-	default:
-		s.start(id)
+	id := jobID{r.Job, string(prefix)}
+	if r.Close {
+		s.remove(id)
+		return nil, nil
 	}
-	return s.sessions[id].serve(r)
+	if s.jobs[id] == nil {
+		if err := s.start(id, r); err != nil {
+			return nil, err
+		}
+	}
+	return s.jobs[id].serve(prefix, r)
 }
 
-// start begins a session. mu must be held.
-func (s *Server) start(id sessionID) {
-	ctx, cancel := context.WithCancel(context.Background())
-	ses := &session{ctx: ctx, cancel: cancel, idle: time.AfterFunc(maxIdle, cancel), wake: make(chan struct{}, 1)}
-	s.sessions[id] = ses
+// start begins the job of r. mu must be held.
+func (s *Server) start(id jobID, r request) error {
+	if s.jobs == nil || r.Offset > 0 || r.FirstKey > 0 {
+		return fmt.Errorf("%w: the node has restarted, or the snapshot has paused for too long", events.ErrRefused)
+	}
+	if err := s.checkTicket(id.prefix, r); err != nil {
+		return err
+	}
+	if len(s.jobs) >= maxJobs && !s.removeIdlest() {
+		return fmt.Errorf("%w: the node is reading history for %d other snapshots", events.ErrBusy, maxJobs)
+	}
 
+	j := newJob(r.AllKeys)
+	s.jobs[id] = j
 	s.running.Go(func() {
-		ses.run(func() (Source, error) { return s.open(ctx, []byte(id.prefix)) })
+		out := gob.NewEncoder(j)
+		end, err := s.run(j, id.prefix, r, out)
+		end.End = true
+		if err != nil {
+			end.Error = err.Error()
+		}
+		_ = out.Encode(end) // it fails only if the job is over
 
 		// The client has yet to fetch the end of the stream.
-		<-ctx.Done()
-		ses.idle.Stop()
+		<-j.ctx.Done()
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.sessions, id)
+		if s.jobs[id] == j {
+			s.remove(id)
+		}
 	})
+	return nil
 }
 
-// Close ends all sessions, and waits for them.
+// checkTicket returns an error unless r may read the history of its time.
+func (s *Server) checkTicket(prefix string, r request) error {
+	age := r.Time - r.Ticket.Begun
+	switch {
+	case r.Step == stepBegin:
+		return nil
+	case !hmac.Equal(r.Ticket.Signature, s.issue(prefix, r.Ticket.Begun).Signature):
+		return fmt.Errorf("%w: the node has restarted, or has not issued this ticket", events.ErrRefused)
+	case age < 0 || age > maxTicketAge.Milliseconds():
+		return fmt.Errorf("%w: a snapshot may read only the first %v after its start", events.ErrPermission, maxTicketAge)
+	}
+	return nil
+}
+
+func (s *Server) issue(prefix string, begun int64) ticket {
+	mac := hmac.New(sha256.New, []byte(s.secret))
+	fmt.Fprintf(mac, "%d %s", begun, prefix)
+	return ticket{begun, mac.Sum(nil)}
+}
+
+// remove ends a job, if it exists. mu must be held.
+func (s *Server) remove(id jobID) {
+	if j := s.jobs[id]; j != nil {
+		j.end()
+		delete(s.jobs, id)
+	}
+}
+
+// removeIdlest ends the job that has had no request for longest, unless that is less than minIdle. mu must be held.
+func (s *Server) removeIdlest() bool {
+	var idlest jobID
+	longest := time.Duration(0)
+	for id, j := range s.jobs {
+		if idle := j.idleFor(); idle > longest {
+			idlest = id
+			longest = idle
+		}
+	}
+
+	if longest < minIdle {
+		return false
+	}
+	s.remove(idlest)
+	return true
+}
+
+// Close ends all jobs, and waits for them.
 func (s *Server) Close() {
 	s.mu.Lock()
-	for _, ses := range s.sessions {
-		ses.cancel()
+	for id := range s.jobs {
+		s.remove(id)
 	}
-	s.sessions = nil
+	s.jobs = nil
 	s.mu.Unlock()
 
 	s.running.Wait()
 }
 
-// session is the snapshot of one client.
-type session struct {
-	ctx    context.Context
-	cancel func()
-	idle   *time.Timer
-	wake   chan struct{} // signals a request
-
-	mu     sync.Mutex
-	checks int // as in the latest request
-	past   bool
-	offset int    // of buffer in the stream
-	buffer []byte // what the client has not acknowledged
-}
-
-func (s *session) serve(r request) ([]byte, error) {
-	if r.Close {
-		s.cancel()
-		return nil, nil
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	received := r.Offset - s.offset
-	if received < 0 || received > len(s.buffer) {
-		return nil, fmt.Errorf("%w: the snapshot is not at offset %d", events.ErrBadRequest, r.Offset)
-	}
-	s.buffer = s.buffer[received:]
-	s.offset = r.Offset
-	s.checks = max(s.checks, r.Checks)
-	s.past = s.past || r.Past
-
-	s.idle.Reset(maxIdle)
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
-	return bytes.Clone(s.buffer[:min(max(r.MaxBytes, 0), len(s.buffer), maxBuffered/2)]), nil
-}
-
-// await blocks until isReady, which is called with mu held, reports true.
-func (s *session) await(isReady func() bool) error {
-	for {
-		s.mu.Lock()
-		ready := isReady()
-		s.mu.Unlock()
-		if ready {
-			return nil
-		}
-
-		select {
-		case <-s.wake:
-		case <-s.ctx.Done():
-			return context.Cause(s.ctx)
-		}
-	}
-}
-
-// Write appends to the stream, once the client has fetched enough of it.
-func (s *session) Write(p []byte) (int, error) {
-	if err := s.await(func() bool { return len(s.buffer) < maxBuffered }); err != nil {
-		return 0, err
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.buffer = append(s.buffer, p...)
-	return len(p), nil
-}
-
-// run writes the stream.
-func (s *session) run(open func() (Source, error)) {
-	out := gob.NewEncoder(s)
-	source, err := open()
-	if err == nil {
-		err = s.runSteps(source, out)
-		source.Close()
-	}
-
-	end := element{End: true}
+// run executes the step of r. It writes the elements, except for the last one, which it returns.
+func (s *Server) run(j *job, prefix string, r request, out *gob.Encoder) (element, error) {
+	h, err := s.open(j.ctx, []byte(prefix))
 	if err != nil {
-		end.Error = err.Error()
+		return element{}, err
 	}
-	_ = out.Encode(end) // it fails only if the session is over
-}
 
-// runSteps executes the steps that the client requests. It writes the end of each, except for the last.
-func (s *session) runSteps(source Source, out *gob.Encoder) error {
-	touched := touchedKeys{has: map[string]bool{}}
-	for checks := 0; ; checks++ {
-		if err := out.Encode(element{End: true}); err != nil {
-			return err
-		}
-
-		// Without a check there is no moment.
-		isCheck := false
-		err := s.await(func() bool {
-			isCheck = s.checks > checks
-			return isCheck || (s.past && checks > 0)
-		})
+	switch at := time.UnixMilli(r.Time); r.Step {
+	case stepBegin:
+		now, err := h.Begin(j.ctx)
 		if err != nil {
-			return err
+			return element{}, err
 		}
-
-		if !isCheck {
-			return writePast(source, touched.keys, out)
-		}
-		if err := touched.check(source, out); err != nil {
-			return err
-		}
+		return element{Time: now.UnixMilli(), Ticket: s.issue(prefix, now.UnixMilli())}, nil
+	case stepTouched:
+		now, err := writeTouched(j.ctx, h, at, out)
+		return element{Time: now.UnixMilli()}, err
+	case stepPast:
+		return element{}, writePast(j, h, at, out)
 	}
+	return element{}, fmt.Errorf("%w: a snapshot has no step %.32q", events.ErrBadRequest, r.Step)
 }
 
-// touchedKeys is what a session has reported.
-type touchedKeys struct {
-	keys  [][]byte
-	has   map[string]bool
-	bytes int
-}
+func writeTouched(ctx context.Context, h History, since time.Time, out *gob.Encoder) (time.Time, error) {
+	// This only saves bytes, so it may forget. Each write is reported by several nodes, and a busy key often.
+	const maxRemembered = 10_000
+	written := map[string]bool{}
 
-// check writes the keys that have been touched, except for those that the client knows.
-func (t *touchedKeys) check(source Source, out *gob.Encoder) error {
-	known := len(t.keys)
-	err := source.Touched(func(key []byte) {
-		if !t.has[string(key)] && t.bytes <= maxTouchedBytes {
-			t.has[string(key)] = true
-			t.keys = append(t.keys, bytes.Clone(key))
-			t.bytes += touchedOverhead + 2*len(key)
+	var writeErr error
+	now, err := h.Touched(ctx, since, func(key []byte) {
+		if written[string(key)] || writeErr != nil {
+			return
 		}
+		if len(written) == maxRemembered {
+			clear(written)
+		}
+		written[string(key)] = true
+		writeErr = out.Encode(element{Key: key})
 	})
-	if t.bytes > maxTouchedBytes {
-		err = errors.Join(err, errTooBusy)
-	}
-
-	for _, key := range t.keys[known:] {
-		if err := out.Encode(element{Key: key}); err != nil {
-			return err
-		}
-	}
-	return err
+	return now, errors.Join(err, writeErr)
 }
 
-func writePast(source Source, keys [][]byte, out *gob.Encoder) error {
-	if len(keys) == 0 {
-		return nil
+func writePast(j *job, h History, at time.Time, out *gob.Encoder) error {
+	// Without keys, the history would yield all.
+	keys, err := j.awaitKeys()
+	if err != nil || len(keys) == 0 {
+		return err
 	}
-	for r, err := range source.Past(keys) {
+
+	for r, err := range h.Past(j.ctx, at, keys) {
 		if err == nil {
 			err = out.Encode(element{Key: r.Key, Value: r.Value, Version: r.Version, Expires: r.Expires})
 		}
