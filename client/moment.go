@@ -13,6 +13,9 @@ import (
 	"dht/client/internal/past"
 	"dht/events"
 	"dht/events/quorum"
+	"dht/events/util/sleep"
+	"dht/nodes/history"
+	"dht/nodes/history/replay"
 	"dht/nodes/placement"
 )
 
@@ -115,10 +118,24 @@ func (h ownHistory) Touched(ctx context.Context, since time.Time, visit func(key
 
 func (h ownHistory) Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		for item, err := range h.client.DumpAt(ctx, at, DumpAtOptions{Keys: keys}) {
-			if !yield(events.Record{Key: item.Key, Value: item.Value, Version: item.Version, Expires: item.Expires}, err) {
-				return
+		// read returns the keys that are uncertain, unless it is the last attempt.
+		read := func(keys [][]byte, isLast bool) [][]byte {
+			for item, err := range h.client.stateAt(ctx, at, replay.Selection{Keys: keys, LikeGet: true}, nil) {
+				if uncertain, ok := errors.AsType[*UncertainError](err); ok && !isLast {
+					return uncertain.Keys
+				}
+				r := events.Record{Key: item.Key, Value: item.Value, Version: item.Version, Expires: item.Expires}
+				if !yield(r, err) {
+					break
+				}
 			}
+			return nil
+		}
+
+		// If a node has died amid a transaction, the others record its outcome within two seconds.
+		if uncertain := read(keys, false); len(uncertain) > 0 {
+			_ = sleep.For(ctx, history.Window/2) // the next read reports the error
+			read(uncertain, true)
 		}
 	}
 }

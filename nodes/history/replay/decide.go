@@ -21,9 +21,13 @@ import (
 // decide returns the live records of the selected keys, and the keys that are uncertain.
 func (s *state) decide(sel Selection) (live []*heldRecord, uncertain [][]byte) {
 	// The choice of records comes first, because transactions may then advance some keys.
-	for _, k := range s.keys {
+	for name, k := range s.keys {
 		s.applyDrops(k)
-		k.chosen = s.choose(k.records, 0)
+		assumed := 0
+		if sel.LikeGet && len(s.missing) > 0 && !s.unanswered([]byte(name)) {
+			assumed = s.missingOwners([]byte(name))
+		}
+		k.chosen = s.choose(k.records, assumed)
 	}
 	all := s.completeTransactions()
 
