@@ -12,6 +12,10 @@ func TestAuthor_InTransaction(t *testing.T) {
 		t.Errorf("the labels are %q and %q", first, second)
 	}
 
+	if NewTransaction(Version{2}, 2, false) == first {
+		t.Error("two versions give the same label")
+	}
+
 	longest := Author(strings.Repeat("k", maxOperation))
 	for _, a := range []Author{"", "@ada", "c:1a2b@ada?", "shop:order~7", "shop:a~b.1", longest} {
 		if got, label := a.CutTransaction(); got != a || label != "" {

@@ -51,9 +51,13 @@ func TestLabel_Group(t *testing.T) {
 		{"a failure", []string{"set a 1, set b 1", "set a 2, set c 2, fail"}, "2 [a b]"},
 		{"only TTLs", []string{"setex a 1, setex b 1"}, "2t [a b]"},
 		{"some TTLs", []string{"setex a 1, set b 1"}, "2 [a b]"},
+		{"some TTLs, the other way", []string{"set a 1, setex b 1"}, "2 [a b]"},
+		{"a delete", []string{"setex a 1, del old"}, "2 [a old]"},
+		{"a delete of a key with a TTL", []string{"setex a 1, del brief"}, "2t [a brief]"},
 		{"absent before and after", []string{"set a 1, set b 1, del b"}, ""},
 	} {
 		inCluster(t, tt.name, 3, func(t *testing.T, f *fixture) {
+			f.plain("set old 1, setex brief 1")
 			var group []*script
 			for _, list := range tt.group {
 				group = append(group, f.script(list))

@@ -38,6 +38,9 @@ func (s script) Touched(ctx context.Context, _ time.Time, visit func(key []byte)
 
 func (s script) Past(_ context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
+		if len(keys) == 0 { // as in the real history
+			keys = [][]byte{[]byte("any key")}
+		}
 		for _, key := range keys {
 			if !yield(events.Record{Key: key, Value: valueOf(key), Expires: at.UnixMilli()}, nil) {
 				return
@@ -157,6 +160,26 @@ func TestRemote_OutlastsANode(t *testing.T) {
 		}
 
 		begin(t, first, second, newNode(t, h))
+		if _, err := (&Remote{Nodes: []Send{first.send}}).Begin(t.Context()); !errors.Is(err, events.ErrOwnerOffline) {
+			t.Errorf("a start without a node: got %v, want ErrOwnerOffline", err)
+		}
+	})
+}
+
+// Jobs that run at the same time keep apart, and one without keys reads none.
+func TestRemote_ConcurrentJobs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newNode(t, script{})
+		r, begun := begin(t, n)
+		other, _ := begin(t, n)
+		got, err := readPast(t, r, begun.Add(time.Minute), bytes.Fields([]byte("a b c")), func() {
+			if got, err := readPast(t, other, begun.Add(time.Hour), nil, func() {}); got != 0 || err != nil {
+				t.Errorf("without keys: got %d records and %v", got, err)
+			}
+		})
+		if got != 3 || err != nil {
+			t.Errorf("got %d records and %v, want 3", got, err)
+		}
 	})
 }
 
