@@ -24,6 +24,11 @@ func (p *Plan) commit(ctx context.Context) error {
 	if !p.HasTransactions() || p.options.Partial || len(p.steps) < 2 {
 		return errNoCommit
 	}
+	if p.options.Overwrite {
+		if err := p.checkStillWhole(ctx); err != nil {
+			return err
+		}
+	}
 	if len(p.steps) > events.MaxEntries || size > events.MaxValue {
 		return p.checkUnchanged(ctx)
 	}
@@ -47,18 +52,34 @@ func (p *Plan) commit(ctx context.Context) error {
 	})
 
 	switch isConflict := errors.Is(err, events.ErrConditionFailed); {
-	case err == nil, transient.Is(err), ctx.Err() != nil:
-		return err
+	case err == nil:
+		return nil
 	case mayBeApplied:
 		return p.confirmCommit(ctx, values)
-	case isConflict:
+	case isConflict, transient.Is(err), ctx.Err() != nil:
 		return err
 	}
 	return p.checkUnchanged(ctx) // it is too large after all, or a node is of release 0.15.0
 }
 
-// checkUnchanged stands in for the conditions of a commit, because the user may have looked at the preview for long. It
-// returns errNoCommit if no key of a transaction has changed since.
+// checkStillWhole looks for later transactions again, because the user may have looked at the preview for long.
+func (p *Plan) checkStillWhole(ctx context.Context) error {
+	o := p.options
+	o.Progress = nil
+	again, err := Prepare(ctx, p.client, p.to, o)
+	if err != nil {
+		return err
+	}
+	defer again.Close()
+
+	if again.Split != nil {
+		return again.Split
+	}
+	return nil
+}
+
+// checkUnchanged stands in for the conditions of a commit. It returns errNoCommit if no key of a transaction has
+// changed since the preview.
 func (p *Plan) checkUnchanged(ctx context.Context) error {
 	if p.options.Overwrite {
 		return errNoCommit
@@ -75,7 +96,7 @@ func (p *Plan) checkUnchanged(ctx context.Context) error {
 		for i, r := range p.client.GetMany(ctx, keys) {
 			switch isAbsent := errors.Is(r.Err, events.ErrNotFound); {
 			case r.Err != nil && !isAbsent:
-				return fmt.Errorf("read %q again: %w", keys[i], r.Err)
+				return fmt.Errorf("check %q: %w", keys[i], r.Err)
 			case isAbsent != (batch[i].Action == Recreate), !isAbsent && r.Version != batch[i].version:
 				return &client.ConditionError{Key: keys[i]}
 			}

@@ -300,7 +300,11 @@ func TestUndo_OverwriteKeepsLaterTransactionsWhole(t *testing.T) {
 	f.expect("", want)
 
 	first = transfer("a", "b")
+	previewed := f.prepareUndo(first, overwrite)
 	second := transfer("b", "c")
+	if r, err := previewed.Apply(f.Context(), nil); !errors.As(err, new(*restore.SplitError)) || !r.Undo.IsZero() {
+		t.Errorf("after a transaction since the preview, Apply = %+v, %v; want a SplitError", r, err)
+	}
 	f.wantSplit(first, overwrite, restore.SplitError{Shared: keyList("b")})
 	f.undoWith(second, nil)
 	f.undoWith(first, nil)
@@ -320,8 +324,12 @@ func TestUndo_OfATransactionWithAnOwnerDown(t *testing.T) {
 	f.check(nil, f.c.Commit(command, entries...))
 	want := f.dump("")
 	op := *f.findCommand(command)
+	previewed := f.prepareUndo(op, nil)
 
 	f.Nodes[2].Stop()
+	if r, err := previewed.Apply(f.Context(), nil); !errors.Is(err, events.ErrOwnerOffline) || r.Restored > 0 {
+		t.Errorf("after the preview: Apply = %+v, %v; want ErrOwnerOffline", r, err)
+	}
 	r, err := f.prepareUndo(op, nil).Apply(f.Context(), nil)
 	if !errors.As(err, new(*restore.SplitError)) || !errors.Is(err, events.ErrOwnerOffline) || r.Restored > 0 {
 		t.Errorf("Apply = %+v, %v; want a refusal that names the node", r, err)
