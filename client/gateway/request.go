@@ -15,8 +15,8 @@ import (
 // maxRequest is the size limit of a request, which has at most two keys.
 const maxRequest = 16 << 10
 
-// request is the message that asks for a listing of keys, or for a stream of changes. A key or prefix that is not UTF-8
-// goes, in base64, in the field whose name ends with 64.
+// request is the message that asks for a listing of keys, a stream of changes, or a job. A key or prefix that is not
+// UTF-8 goes, in base64, in the field whose name ends with 64.
 type request struct {
 	Key      *string `json:"key,omitempty"`
 	Key64    []byte  `json:"key64,omitempty"`
@@ -26,6 +26,8 @@ type request struct {
 	After64  []byte  `json:"after64,omitempty"`
 	Limit    int     `json:"limit,omitempty"`
 	Values   bool    `json:"values,omitempty"`
+	Lease    int64   `json:"lease,omitempty"` // in milliseconds, like Wait
+	Wait     int64   `json:"wait,omitempty"`
 
 	nullKey bool // "key" or "key64" is null
 }

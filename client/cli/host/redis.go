@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"dht/client/gateway"
 	"dht/configs"
 	"dht/configs/certs"
 	"dht/events"
@@ -84,7 +85,8 @@ func listenerPart(name string, listener net.Listener) part {
 }
 
 // openRedis creates the Redis server, which is also the node's TCP server.
-func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, transactions *txn.Manager) error {
+func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, transactions *txn.Manager,
+	plain *gateway.Gateway) error {
 	open := func(o redis.Options) {
 		n.redis = redis.New(listener, n.pool, c, o)
 		n.parts = append(n.parts, part{"tcp", n.redis.Close})
@@ -94,6 +96,10 @@ func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, tran
 	if n.peers == nil {
 		open(o)
 		return nil
+	}
+
+	if !n.self.Leaf { // a leaf may be asleep, so it is the home of no queue
+		o.Answer = plain.Answer
 	}
 
 	channels := n.openChannels()
