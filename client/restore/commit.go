@@ -53,6 +53,8 @@ func (p *Plan) commit(ctx context.Context) error {
 
 	switch isConflict := errors.Is(err, events.ErrConditionFailed); {
 	case err == nil:
+		// History gets the writes only when their keys are released, and [Result.End] must follow that. A get waits.
+		p.client.GetMany(ctx, keysOf(p.steps))
 		return nil
 	case mayBeApplied:
 		return p.confirmCommit(ctx, values)
@@ -88,11 +90,7 @@ func (p *Plan) checkUnchanged(ctx context.Context) error {
 	const batchSize = 256 // each value may have a megabyte
 	steps := slices.DeleteFunc(slices.Clone(p.steps), func(s Step) bool { return !p.transactions.has(s.Key) })
 	for batch := range slices.Chunk(steps, batchSize) {
-		var keys [][]byte
-		for _, s := range batch {
-			keys = append(keys, s.Key)
-		}
-
+		keys := keysOf(batch)
 		for i, r := range p.client.GetMany(ctx, keys) {
 			switch isAbsent := errors.Is(r.Err, events.ErrNotFound); {
 			case r.Err != nil && !isAbsent:
@@ -103,6 +101,13 @@ func (p *Plan) checkUnchanged(ctx context.Context) error {
 		}
 	}
 	return errNoCommit
+}
+
+func keysOf(steps []Step) (keys [][]byte) {
+	for _, s := range steps {
+		keys = append(keys, s.Key)
+	}
+	return keys
 }
 
 // confirmCommit finds out whether a commit whose reply was lost has been applied.

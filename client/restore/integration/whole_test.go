@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -64,10 +65,22 @@ func (f *fixture) setUp(keys string) {
 	f.checkpoint()
 }
 
+// awaitRelease waits until history has the writes of the commits so far, whose replies precede the release of their keys.
+func (f *fixture) awaitRelease() {
+	f.dump("")
+	f.checkpoint()
+}
+
+func (f *fixture) findTransaction(command context.Context) *client.Operation {
+	f.Helper()
+	f.awaitRelease()
+	return f.findCommand(command)
+}
+
 // operationOn returns the oldest operation of a program that has changed key.
 func (f *fixture) operationOn(key string, o client.RecentOptions) client.Operation {
 	f.Helper()
-	f.checkpoint()
+	f.awaitRelease()
 	search, err := f.c.SearchMistakes(f.Context(), o)
 	f.check(nil, err)
 	for !search.Done {
@@ -128,6 +141,7 @@ func TestUndo_RevertsTransactionsWhole(t *testing.T) {
 		{"with a TTL", "MULTI, DEL a#/k, SET b#/k x, DECR c#/k, SET d#/k x EX 7200, EXEC", 4},
 		{"a TTL for an old key", "MULTI, INCR a#/k, EXPIRE c#/k 7200, EXEC", 2},
 		{"a key that is set and deleted", "MULTI, DEL a#/k, SET b#/k x, SET d#/k x, DEL d#/k, EXEC", 2},
+		{"a write of the same value", "MULTI, DEL a#/k, SET c#/k 100, EXEC", 2},
 		{"a script", "EVAL redis.call('DEL',KEYS[1]);redis.call('SETEX',KEYS[2],7200,'x') 2 a#/k b#/k", 2},
 		{"a rename", "RENAME a#/k b#/k", 2},
 		{"two in a pipeline", "MULTI, DEL a#/k, INCR c#/k, EXEC, MULTI, INCR c#/k, SET d#/k x EX 7200, EXEC", 3},
@@ -196,6 +210,37 @@ func TestUndo_RefusesHalfOfATransfer(t *testing.T) {
 		maps.Copy(want, map[string]string{"a/3": "60", "b/3": "145"})
 		f.expect("", want)
 	})
+}
+
+// The undo is one commit, with a condition on each key unless it overwrites. It is undone as a whole in turn.
+func TestUndo_IsOneCommit(t *testing.T) {
+	t.Parallel()
+	f := start(t, 3)
+	f.setUp("from same")
+	before := f.dump("")
+	command := client.WithOperation(f.Context(), "shop")
+	f.check(nil, f.c.Commit(command, client.DeleteEntry([]byte("from")), client.PutEntry([]byte("to"), []byte("100")),
+		client.PutEntry([]byte("same"), []byte("100"))))
+	op := *f.findTransaction(command)
+
+	plan := f.prepareUndo(op, nil)
+	forced := f.prepareUndo(op, func(o *restore.Options) { o.Overwrite = true })
+	f.put("from", "theirs")
+	if r, err := plan.Apply(f.Context(), nil); !errors.As(err, new(*restore.SplitError)) || r.Restored > 0 {
+		t.Errorf("after a key was created again, Apply = %+v, %v; want a SplitError", r, err)
+	}
+	f.expect("", map[string]string{"from": "theirs", "to": "100", "same": "100"})
+
+	undo := client.WithOperation(f.Context(), events.KindUndo)
+	steps := 0
+	r, err := forced.Apply(undo, func() { steps++ })
+	if err != nil || r.Restored != 2 || steps != 2 || !r.End.After(r.Undo) {
+		t.Errorf("with Overwrite, Apply = %+v, %v after %d steps; want 2 keys", r, err, steps)
+	}
+	f.expect("", before)
+
+	f.put("to", "theirs")
+	f.wantSplit(*f.findTransaction(undo), nil, restore.SplitError{Changed: keyList("to")})
 }
 
 // Only what the client has sent as a transaction is one. Each of these has a key that the application writes again.
@@ -276,7 +321,7 @@ func TestUndo_OfInterleavedTransactions(t *testing.T) {
 	f.check(nil, f.c.Commit(command, client.AddEntry([]byte("a"), -1), client.AddEntry([]byte("b"), 1)))
 	f.put("b", "106")
 	f.check(nil, f.c.Commit(command, client.AddEntry([]byte("b"), -1), client.AddEntry([]byte("c"), 1)))
-	f.wantSplit(*f.findCommand(command), nil, restore.SplitError{Missing: 1})
+	f.wantSplit(*f.findTransaction(command), nil, restore.SplitError{Missing: 1})
 }
 
 // To overwrite a key is to discard its later changes, which must not be parts of transactions either.
@@ -288,7 +333,7 @@ func TestUndo_OverwriteKeepsLaterTransactionsWhole(t *testing.T) {
 	transfer := func(from, to string) client.Operation {
 		command := client.WithOperation(f.Context(), "shop")
 		f.check(nil, f.c.Commit(command, client.AddEntry([]byte(from), -1), client.AddEntry([]byte(to), 1)))
-		return *f.findCommand(command)
+		return *f.findTransaction(command)
 	}
 	overwrite := func(o *restore.Options) { o.Overwrite = true }
 
@@ -323,7 +368,7 @@ func TestUndo_OfATransactionWithAnOwnerDown(t *testing.T) {
 	}
 	f.check(nil, f.c.Commit(command, entries...))
 	want := f.dump("")
-	op := *f.findCommand(command)
+	op := *f.findTransaction(command)
 	previewed := f.prepareUndo(op, nil)
 
 	f.Nodes[2].Stop()
@@ -351,7 +396,7 @@ func TestUndo_OfManyTransactions(t *testing.T) {
 		}
 		f.check(nil, f.c.Commit(command, entries...))
 	}
-	op := *f.findCommand(command)
+	op := *f.findTransaction(command)
 
 	plan := f.prepareUndo(op, nil)
 	f.put("k/2 99", "theirs")
