@@ -26,6 +26,9 @@ const (
 	UpdateRead Update = "read"
 	// UpdateCheck only tests its condition. It is valid only in an [OpCommit].
 	UpdateCheck Update = "check"
+	// UpdateLog adds Value as the next entry of the log whose counter is Key; see package eventlog. It is valid only in
+	// an [OpCommit].
+	UpdateLog Update = "log"
 	// UpdateInstall stores exactly this record, including its Version, unless a newer one exists. An expired record
 	// acts as a tombstone.
 	UpdateInstall Update = "adopt"

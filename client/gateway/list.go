@@ -131,6 +131,12 @@ func (e *entry) setValue(r *client.Result) {
 	}
 }
 
+func (e *entry) omitValue() {
+	e.Value = nil
+	e.Value64 = nil
+	e.Omitted = true
+}
+
 // newPage returns a page with as many entries as fit in maxBytes. It leaves out the entries that are gone. more reports
 // whether keys follow the last of entries.
 func (g *Gateway) newPage(r request, entries []entry, more bool, maxBytes int) page {
@@ -146,9 +152,7 @@ func (g *Gateway) newPage(r request, entries []entry, more bool, maxBytes int) p
 
 		// The first entry is always sent, if necessary without its value, so that the listing makes progress.
 		if size > space && r.Values {
-			e.Value = nil
-			e.Value64 = nil
-			e.Omitted = true
+			e.omitValue()
 		}
 		if !e.gone {
 			p.Keys = append(p.Keys, e)

@@ -35,21 +35,27 @@ type request struct {
 var errNotObject = fmt.Errorf(`%w: send one JSON object in UTF-8, such as {"prefix":"app/"}; `+
 	"send a key that is not UTF-8 as base64 (key64, prefix64, after64)", events.ErrBadRequest)
 
-// parseRequest decodes a message. The message may have each field that valid names once, in its plain or its base64
-// form. As on the other subjects, a field that is null or begins with "x-" is ignored, and any other field is an error.
-// An empty message has no fields.
+// parseRequest is [parseFields] for a request.
 func parseRequest(data []byte, valid ...string) (r request, err error) {
+	r.nullKey, err = parseFields(data, &r, valid...)
+	return r, err
+}
+
+// parseFields decodes a message into a struct. The message may have each field that valid names once, in its plain form,
+// or in its base64 form if the struct has that. As on the other subjects, a field that is null or begins with "x-" is
+// ignored, and any other field is an error. An empty message has no fields.
+func parseFields(data []byte, into any, valid ...string) (nullKey bool, err error) {
 	if len(data) > maxRequest {
-		return r, fmt.Errorf("%w: the request has %d bytes, and the limit is %d", events.ErrTooLarge, len(data), maxRequest)
+		return false, fmt.Errorf("%w: the request has %d bytes, and the limit is %d", events.ErrTooLarge, len(data), maxRequest)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
-		return r, nil
+		return false, nil
 	}
 
 	// Invalid UTF-8 and lone surrogates fail here. Repeated names pass, because they are harmless in ignored fields.
 	var list fields
 	if json.Unmarshal(data, &list, jsontext.AllowDuplicateNames(true)) != nil {
-		return r, errNotObject
+		return false, errNotObject
 	}
 
 	seen := map[string]bool{}
@@ -58,26 +64,26 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 		mayBeBase64 := plain == "key" || plain == "prefix" || plain == "after"
 		switch {
 		case f.value.Kind() == 'n':
-			r.nullKey = r.nullKey || plain == "key"
+			nullKey = nullKey || plain == "key"
 			continue
 		case strings.HasPrefix(f.name, "x-"):
 			continue
 		case !slices.Contains(valid, plain), isBase64 && !mayBeBase64:
-			return r, fmt.Errorf("%w: field %.32q: the valid fields are %s",
+			return false, fmt.Errorf("%w: field %.32q: the valid fields are %s",
 				events.ErrBadRequest, f.name, strings.Join(valid, ", "))
 		case seen[plain]:
-			return r, fmt.Errorf("%w: the request has more than one %s", events.ErrBadRequest, plain)
+			return false, fmt.Errorf("%w: the request has more than one %s", events.ErrBadRequest, plain)
 		}
 		seen[plain] = true
 
 		// Fields are decoded one at a time, so that the error can name the wrong one. Some encoders break base64 into
 		// lines, which the other subjects accept too.
 		object := fmt.Appendf(nil, "{%q:%s}", f.name, f.value)
-		if json.Unmarshal(object, &r, jsonv1.ParseBytesWithLooseRFC4648(true)) != nil {
-			return r, fmt.Errorf("%w: field %q has the wrong type or encoding", events.ErrBadRequest, f.name)
+		if json.Unmarshal(object, into, jsonv1.ParseBytesWithLooseRFC4648(true), json.RejectUnknownMembers(true)) != nil {
+			return false, fmt.Errorf("%w: field %q has the wrong type or encoding", events.ErrBadRequest, f.name)
 		}
 	}
-	return r, nil
+	return nullKey, nil
 }
 
 // field is a member of a JSON object.

@@ -21,7 +21,6 @@ const (
 	defaultLease = 30 * time.Second
 	minLease     = 100 * time.Millisecond
 	maxLease     = 24 * time.Hour
-	maxWait      = 30 * time.Second
 
 	// maxTakenHead is enough for the head of a reply, even if each byte of its key is escaped.
 	maxTakenHead = answerOverhead + events.MaxKey*len(`\u0000`)
@@ -39,8 +38,8 @@ type taken struct {
 	Ignored int            `json:"ignored,omitempty"`
 }
 
-// Poll implements [bus.Gateway].
-func (g *Gateway) Poll(p bus.Poll) ([]byte, error) {
+// take returns the reply to a request on dht.any.take.
+func (g *Gateway) take(p bus.Poll) ([]byte, error) {
 	r, err := parseTake(p.Message)
 	if err != nil {
 		return nil, err
@@ -91,10 +90,8 @@ func parseTake(message []byte) (queue.Request, error) {
 	case lease < minLease.Milliseconds() || lease > maxLease.Milliseconds():
 		err = fmt.Errorf("%w: lease %d: use %d to %d milliseconds", events.ErrBadRequest, lease, minLease.Milliseconds(),
 			maxLease.Milliseconds())
-	case r.Wait < 0 || r.Wait > maxWait.Milliseconds():
-		err = fmt.Errorf("%w: wait %d: use 0 to %d milliseconds", events.ErrBadRequest, r.Wait, maxWait.Milliseconds())
 	default:
-		err = events.CheckKey(prefix)
+		err = cmp.Or(checkWait(r.Wait), events.CheckKey(prefix))
 	}
 
 	return queue.Request{

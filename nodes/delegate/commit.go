@@ -131,7 +131,7 @@ func (d *Delegator) run(terms Terms, t *txn.Commit) (events.Answer, error) {
 	t.Tenant = terms.Tenant
 	t.Route = terms.Route
 	if err := d.Transactions.Run(batch, events.LevelQuorum, &t.Txn); err != nil {
-		return events.Answer{}, err
+		return events.Answer{}, d.Transactions.Explain(t, err)
 	}
 	return t.Answer(), nil
 }

@@ -44,12 +44,13 @@ var errNoTurn = fmt.Errorf("%w: too many transactions with over %d keys are wait
 
 // admit waits until t may begin, and returns a function that ends its turn. After an error, that does nothing.
 func (m *Manager) admit(t *Txn) (end func(), err error) {
-	if len(t.Keys) < minWideKeys || !m.node.Map().Copies().Replicated() {
+	keys := len(t.Keys) + t.Includes
+	if keys < minWideKeys || !m.node.Map().Copies().Replicated() {
 		return func() {}, nil
 	}
 
 	ticket := &ticket{
-		keys:    min(len(t.Keys), MaxAcrossOwners), // a commit locks no more at a time
+		keys:    min(keys, MaxAcrossOwners), // a commit locks no more at a time
 		limit:   wideKeysPerStep * int(1+m.writeTime(t.Keys[0])/stepTime),
 		granted: make(chan struct{}),
 	}

@@ -1,10 +1,13 @@
 package txn
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"dht/events"
+	"dht/events/eventlog"
 )
 
 // Commit is the transaction of a message on dht.any.commit. It applies several updates if all their conditions hold.
@@ -25,19 +28,38 @@ func (m *Manager) NewCommit(entries []events.Request) (*Commit, error) {
 		if err := checkCommitEntry(&entries[i]); err != nil {
 			return nil, inEntry(i, err)
 		}
+		before := len(keys.Keys)
 		keys.Add(entries[i].Key)
-		if len(keys.Keys) <= i {
+		if len(keys.Keys) == before && !mayRepeatKey(entries[:i], entries[i]) {
 			return nil, inEntry(i, fmt.Errorf("%w: an earlier entry has the same key", events.ErrBadRequest))
 		}
 	}
-	if !m.CanCommit(keys.Keys) { // a message never has too many keys
+
+	c := newCommit(keys, entries)
+	switch {
+	case len(keys.Keys)+c.Includes > MaxAcrossOwners:
+		return nil, fmt.Errorf("%w: a commit may have %d keys, including the counters of its logs",
+			events.ErrTooLarge, MaxAcrossOwners)
+	case !m.CanCommit(keys.Keys), c.Includes > 0 && !m.HasIntents():
 		return nil, errNotAtomic
 	}
-	return newCommit(keys, entries), nil
+	return c, nil
+}
+
+// mayRepeatKey reports whether r may have the key of some earlier entries. Only the entries of one log may.
+func mayRepeatKey(earlier []events.Request, r events.Request) bool {
+	return isLogEntry(r) && !slices.ContainsFunc(earlier, func(e events.Request) bool {
+		return bytes.Equal(e.Key, r.Key) && !isLogEntry(e)
+	})
 }
 
 func newCommit(keys KeySet, entries []events.Request) *Commit {
 	c := &Commit{KeySet: keys, entries: entries}
+	for _, r := range entries {
+		if isLogEntry(r) {
+			c.Includes++
+		}
+	}
 
 	// A key gets its version when it is released.
 	c.wantsVersions = slices.ContainsFunc(entries, func(r events.Request) bool { return r.Versions })
@@ -55,8 +77,12 @@ func newCommit(keys KeySet, entries []events.Request) *Commit {
 // Answer returns the reply to c, once [Manager.Run] has succeeded. It names the key of a condition that does not hold.
 func (c *Commit) Answer() events.Answer {
 	if c.wantsVersions {
+		versions := map[string]events.Version{}
+		for _, s := range c.states {
+			versions[string(s.entry.key)] = s.version()
+		}
 		for i := range c.answer.Results {
-			c.answer.Results[i].Version = c.states[i].version()
+			c.answer.Results[i].Version = versions[string(c.entries[i].Key)]
 		}
 	}
 	return c.answer
@@ -90,17 +116,19 @@ func inEntry(i int, err error) error { return fmt.Errorf("%w (entry %d)", err, i
 
 // checkCommitEntry returns an error if r is not allowed in a commit.
 func checkCommitEntry(r *events.Request) error {
-	kinds := []events.Update{events.UpdateSet, events.UpdateDelete, events.UpdateAdd, events.UpdateCheck}
+	kinds := []events.Update{events.UpdateSet, events.UpdateDelete, events.UpdateAdd, events.UpdateCheck, events.UpdateLog}
 	conditions := []events.Condition{"", events.IfAbsent, events.IfPresent, events.IfVersion}
 	switch {
 	case !slices.Contains(kinds, r.Update):
-		return fmt.Errorf(`%w: "update" must be set, delete, add or check`, events.ErrBadRequest)
+		return fmt.Errorf(`%w: "update" must be set, delete, add, check or log`, events.ErrBadRequest)
 	case !slices.Contains(conditions, r.If):
 		return fmt.Errorf(`%w: "if" must be absent, present or version`, events.ErrBadRequest)
 	case r.Update == events.UpdateCheck && r.If == "":
 		return fmt.Errorf(`%w: a check needs a condition in "if"`, events.ErrBadRequest)
 	case (r.If == events.IfVersion) == r.Before.IsZero():
 		return fmt.Errorf(`%w: "if":"version" and a version in "before" must be sent together`, events.ErrBadRequest)
+	case isLogEntry(*r):
+		return eventlog.CheckName(r.Key)
 	}
 	return events.CheckKey(r.Key)
 }
@@ -108,16 +136,10 @@ func checkCommitEntry(r *events.Request) error {
 // applyCommit is the body of the transaction. It writes nothing if a condition does not hold. An error discards its
 // writes.
 func applyCommit(view *View, entries []events.Request) (events.Answer, unmet, error) {
-	do := func(op events.Op, r events.Request) (events.Answer, error) {
-		view.Reset()
-		view.Submit(op, r)
-		return view.Outcome(0)
-	}
-
 	results := make([]events.EntryResult, len(entries))
 	for i := range entries {
 		r := &entries[i]
-		current, err := do(events.OpGet, events.Request{Key: r.Key, Head: true})
+		current, err := view.do(events.OpGet, events.Request{Key: r.Key, Head: true})
 		if err != nil {
 			return events.Answer{}, unmet{}, inEntry(i, err)
 		}
@@ -127,8 +149,18 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, unmet, er
 		results[i].Expires = current.Expires
 	}
 
+	stored := events.Answer{Status: events.StatusStored, Results: results}
 	for i, r := range entries {
 		if r.Update == events.UpdateCheck {
+			continue
+		}
+		if isLogEntry(r) {
+			n, err := appendToLog(view, &r)
+			if err != nil {
+				return events.Answer{}, unmet{}, inEntry(i, err)
+			}
+			results[i] = events.EntryResult{Sum: strconv.FormatInt(n, 10)}
+			stored.Key = eventlog.Key(r.Key, n)
 			continue
 		}
 
@@ -140,13 +172,13 @@ func applyCommit(view *View, entries []events.Request) (events.Answer, unmet, er
 			Expires: r.Expires,
 			Keep:    r.Keep,
 		}
-		written, err := do(events.OpUpdate, write)
+		written, err := view.do(events.OpUpdate, write)
 		if err != nil {
 			return events.Answer{}, unmet{}, inEntry(i, err)
 		}
 		results[i] = events.EntryResult{Expires: written.Expires, Sum: string(written.Value)}
 	}
-	return events.Answer{Status: events.StatusStored, Results: results}, unmet{}, nil
+	return stored, unmet{}, nil
 }
 
 // conditionHolds reports whether the condition of r holds for its key, which was read as current.

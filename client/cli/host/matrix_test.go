@@ -271,7 +271,8 @@ func (l securedNode) overBus(t *testing.T, row rows) {
 	s := events.NewSubjects("")
 	classOf := map[events.Op]string{events.OpPut: "write", events.OpDelete: "write", events.OpUpdate: "write",
 		events.OpGet: "read", events.OpKeys: "read", events.OpInfo: "look", events.OpWatch: "see",
-		events.OpApply: "manage", events.OpFollow: "read", events.OpCommit: "write", events.OpTake: "write"}
+		events.OpApply: "manage", events.OpFollow: "read", events.OpCommit: "write", events.OpTake: "write",
+		events.OpRead: "read"}
 	for _, op := range append(events.Ops(), events.OpApply) {
 		row("bus, publish "+s.Node("linux", op), classOf[op], try(s.Node("linux", op), false))
 		if op != events.OpApply {
