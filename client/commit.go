@@ -66,7 +66,7 @@ func (e *ConditionError) Unwrap() error { return events.ErrConditionFailed }
 
 // Commit applies all entries if all their conditions hold, and otherwise none: the error is then a [ConditionError]. No
 // reader sees some of the changes without the others, although watchers get them one at a time. The keys must differ,
-// and there may be 256 of them.
+// and there may be 256 of them. Each [LogEntry] counts as one, and so does its log.
 //
 // After [events.ErrUnknown], either all entries were applied or none. To make a commit safe to repeat, let it create a
 // key with [IfAbsent]. After any other error, nothing was changed.

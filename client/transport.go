@@ -14,7 +14,7 @@ type Transport interface {
 	// Ask sends m to the node named to, or to every node if to is empty. It calls take with each reply, one at a time,
 	// until take returns true, ctx is done or the transport is closed. It may resend m if replies are missing, and
 	// returns the number of times that m was sent. It sends nothing once ctx is done, and does not call take after
-	// returning.
+	// returning. A message for one of [events.PollOps] has no to, and goes to any one node.
 	//
 	// An error means that nothing could be sent ([events.ErrUnreachable], [events.ErrTooLarge]) or that the client
 	// lacks permission ([events.ErrRefused]). The absence of replies is not an error.
@@ -39,6 +39,7 @@ type Message struct {
 	// same rules as the take function of [Transport.Ask].
 	Reached func(node string, why error)
 
+	wait        time.Duration   // how long a node may take for one of [events.PollOps]
 	resendAfter time.Duration   // how long replies may take; 0 means half the time until the deadline
 	onNotice    func(bytes int) // if not nil, is told of a long reply in transit; called under the same rules as take
 }
@@ -51,7 +52,7 @@ func idempotentMessage(op events.Op, text []byte) Message {
 
 func (m *Message) internal() transport.Message {
 	return transport.Message{Op: m.Op, Text: m.Text, Again: m.Again, Unsent: m.Unsent, Reached: m.Reached,
-		ResendAfter: m.resendAfter, OnNotice: m.onNotice}
+		ResendAfter: m.resendAfter, OnNotice: m.onNotice, Wait: m.wait}
 }
 
 // busTransport is the [Transport] of [Connect].

@@ -79,7 +79,7 @@ func (r logReader) page(p position, last int64) (logPage, error) {
 		}
 		page.Entries = append(page.Entries, e)
 		p.After = &n
-		p.Sum = eventlog.Sum(a.Value)
+		p.Sum = e.Sum
 	}
 
 	p.After = cmp.Or(p.After, &after)
@@ -89,7 +89,7 @@ func (r logReader) page(p position, last int64) (logPage, error) {
 
 func (r logReader) entryOf(a *events.Answer, n int64) logEntry {
 	at, value := eventlog.Decode(a.Value)
-	e := logEntry{Number: n, At: at, KeyText: client.TextOf(eventlog.Key(r.log, n))}
+	e := logEntry{Number: n, At: at, Sum: eventlog.Sum(a.Value), KeyText: client.TextOf(eventlog.Key(r.log, n))}
 	e.setValue(&client.Result{Value: value, Version: a.Version, Expires: a.Expires})
 	return e
 }

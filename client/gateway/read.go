@@ -43,8 +43,9 @@ type logPage struct {
 }
 
 type logEntry struct {
-	Number int64 `json:"number"`
-	At     int64 `json:"at,omitempty"`
+	Number int64  `json:"number"`
+	At     int64  `json:"at,omitempty"`
+	Sum    string `json:"sum"`
 	entry
 }
 

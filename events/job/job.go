@@ -10,6 +10,9 @@ import (
 	"encoding/json/jsontext"
 	"fmt"
 	"strconv"
+	"time"
+
+	"dht/events"
 )
 
 // maxNumber is the largest "due" or "tries", so that sums cannot overflow, and JavaScript reads them exactly.
@@ -20,7 +23,9 @@ type Head struct {
 	Due   int64
 	Tries int64
 
-	dueAt, triesAt span // triesAt is zero if the field is missing
+	IsParked bool // it has the numbers "failed" and "tries", and no "due"
+
+	dueName, dueAt, triesAt span // triesAt is zero if the field is missing
 }
 
 // span is the position of a number in a value.
@@ -33,23 +38,29 @@ func Parse(value []byte) (h Head, isJob bool) {
 		return Head{}, false
 	}
 
+	hasFailed := false
 	for in.PeekKind() == '"' {
-		token, err := in.ReadToken()
+		quoted, err := in.ReadValue()
 		if err != nil {
 			return Head{}, false
 		}
-		name := token.String()
+		nameAt := lastRead(in, quoted)
+		unquoted, _ := jsontext.AppendUnquote(nil, quoted) // invalid UTF-8 is replaced
+		name := string(unquoted)
+
 		raw, err := in.ReadValue()
 		if err != nil {
 			return Head{}, false
 		}
 
-		end := int(in.InputOffset())
-		at := span{end - len(raw), end}
+		at := lastRead(in, raw)
 		switch kind := raw.Kind(); {
 		case name == "due" && kind == '0':
 			h.Due = parseNumber(raw)
+			h.dueName = nameAt
 			h.dueAt = at
+		case name == "failed" && kind == '0':
+			hasFailed = true
 		case name == "tries" && (kind == '0' || kind == 'n'):
 			h.Tries = parseNumber(raw)
 			h.triesAt = at
@@ -58,16 +69,31 @@ func Parse(value []byte) (h Head, isJob bool) {
 		}
 	}
 
-	if _, err := in.ReadToken(); err != nil || h.dueAt.end == 0 {
+	if _, err := in.ReadToken(); err != nil {
 		return Head{}, false
 	}
+	if h.dueAt.end == 0 {
+		return Head{IsParked: hasFailed && h.triesAt.end != 0}, false
+	}
 	return h, true
+}
+
+// lastRead returns the position of raw, which in has just returned.
+func lastRead(in *jsontext.Decoder, raw []byte) span {
+	end := int(in.InputOffset())
+	return span{end - len(raw), end}
 }
 
 // parseNumber accepts fractions, because many languages have the time only as a floating-point number.
 func parseNumber(raw []byte) int64 {
 	n, _ := strconv.ParseFloat(string(raw), 64) // 0 for null, and infinite beyond the range
 	return int64(min(max(n, 0), maxNumber))
+}
+
+// DueSince returns when the job of the given version is due. That is not before it was written, so that new jobs with
+// "due":0 do not pass those that are retried.
+func (h Head) DueSince(version events.Version, now time.Time) int64 {
+	return max(h.Due, min(version.Time().UnixMilli(), now.UnixMilli()))
 }
 
 // Rewrite returns a copy of value, from which h was parsed, with other numbers. All other bytes stay as they are.
@@ -80,4 +106,10 @@ func (h Head) Rewrite(value []byte, due, tries int64) []byte {
 		return fmt.Appendf(nil, "%s%d%s%d%s", value[:d.start], due, value[d.end:t.start], tries, value[t.end:])
 	}
 	return fmt.Appendf(nil, "%s%d%s%d%s", value[:t.start], tries, value[t.end:d.start], due, value[d.end:])
+}
+
+// Park returns a copy of value, from which h was parsed, in which "failed" with the given time replaces "due". It is
+// then no job any more.
+func (h Head) Park(value []byte, at int64) []byte {
+	return fmt.Appendf(nil, `%s"failed":%d%s`, value[:h.dueName.start], at, value[h.dueAt.end:])
 }

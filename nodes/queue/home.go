@@ -195,15 +195,14 @@ func (h *home) needsScan() bool { return h.hasLost || h.index.needsScan() }
 // apply records a key that a scan has found, or a change.
 func (h *home) apply(c Change, isScanned bool) {
 	head, isJob := job.Parse(c.Value)
-	// A job is not due before it was written, so that new ones with "due":0 do not pass those that are retried.
-	written := min(c.Version.Time().UnixMilli(), h.now().UnixMilli())
+	due := head.DueSince(c.Version, h.now())
 
 	h.update(func() {
 		switch {
 		case c.IsDeleted:
 			h.index.remove(c.Key)
 		case isJob, c.IsOmitted: // the claim reads the value
-			h.index.put(c.Key, rank{max(head.Due, written), c.Version})
+			h.index.put(c.Key, rank{due, c.Version})
 			if isScanned {
 				h.index.scanned++
 			}

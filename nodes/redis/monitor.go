@@ -143,6 +143,11 @@ func (s *session) monitorMessage(c *call, op events.Op, message []byte) {
 		return
 	}
 
+	if op.Polls() {
+		s.server.monitorLine(*active, client, append(prefix, message)...)
+		return
+	}
+
 	reqs, err := events.DecodeRequests(message)
 	if err != nil {
 		s.server.monitorLine(*active, client, append(prefix, []byte("(unreadable)"))...)

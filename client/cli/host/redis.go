@@ -93,6 +93,9 @@ func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, tran
 	}
 	o := n.redisOptions()
 	o.Transactions = transactions
+	if !n.o.NoBus { // the gateway watches keys on the bus
+		o.Await = plain.PollOverTCP
+	}
 	if n.peers == nil {
 		open(o)
 		return nil

@@ -24,6 +24,7 @@ type Message struct {
 	Unsent      func()
 	Reached     func(node string, why error)
 
+	Wait        time.Duration   // how long a node may take for one of [events.PollOps]
 	ResendAfter time.Duration   // how long replies may take; 0 means half the time until the deadline
 	OnNotice    func(bytes int) // if not nil, is called when a long reply is announced
 }

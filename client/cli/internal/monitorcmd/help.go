@@ -96,3 +96,44 @@ const watchExample = `  dht watch user/
   dht watch --key config/app --output app.conf --exec ./reload.sh
   dht watch config/ --current --exec ./on-change.sh
   dht watch config/ --json | jq -r --unbuffered .key`
+
+const workHelp = `Run a command for each job of a queue, or count the jobs.
+
+A job is a key under PREFIX whose value begins with a JSON object that has the
+number "due", in Unix milliseconds. With "due":0 it is due at once. PREFIX must
+end with a slash. Any number of workers may run, and each job goes to one.
+
+With --exec, CMD runs in the system shell for one job at a time. Its stdin is
+the job's value. Its environment has DHT_KEY and DHT_KEY64, as in dht watch,
+and DHT_TRIES, which is 1 for the first try.
+
+If CMD succeeds, the job is deleted. Otherwise it is due again after a second,
+and after twice as long each time. After the last try it is parked: "failed"
+replaces "due" in its value. To enqueue it again, put it anew.
+
+CMD may take any time. If the worker dies or is cut off, the job is due again
+after --lease, and CMD is stopped. So CMD can run more than once for a job. On
+a signal, the worker lets CMD finish.
+
+Without --exec, the command counts the jobs.`
+
+const workExample = `  dht put mail/7 '{"due":0,"to":"ann"}'
+  dht work mail/ --exec ./send-mail.sh
+  dht work mail/`
+
+const logHelp = `Print the entries of a log in order, or add one.
+
+A log is a counter, NAME, and a key for each entry below it. NAME must end with
+a slash. A reader gets every entry, or an error: if entries have expired or were
+deleted before it has read them, or if an undo has taken its last one back.
+
+With --position, the reader stores its place in KEY after each entry, and goes
+on from there the next time. --after then applies only while KEY does not exist.
+
+With --exec, CMD runs in the system shell for each entry. Its stdin is the
+value, and DHT_NUMBER is the entry's number. If CMD fails, the reader stops with
+its exit status. After a crash, CMD may run again for the last entry.`
+
+const logExample = `  dht log audit/ --add 'sold a book' --ttl 7d
+  dht log audit/ --after 41
+  dht log audit/ --follow --position readers/mail --exec ./notify.sh`
