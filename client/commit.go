@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -87,7 +88,8 @@ func (c *Client) Commit(ctx context.Context, entries ...Entry) error {
 
 	result, err := c.do(ctx, events.OpUpdate, r, &options{})
 	if err == nil && len(result.entries) == len(entries) {
-		for i := range entries {
+		// The entries of one log share the counter's version, and the last one has its value.
+		for i := range slices.Backward(entries) {
 			c.mirrors.applyEntry(&entries[i].request, result.entries[i])
 		}
 	}

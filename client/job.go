@@ -23,6 +23,15 @@ type Job struct {
 	Tries   int64 // how often it has been taken, including this time
 }
 
+// Now returns the time by which jobs are due, and values expire. Unlike [Client.ExpiryTime], it needs no admin, and is
+// an estimate.
+func (c *Client) Now(ctx context.Context) (time.Time, error) {
+	if _, err := c.Map(ctx); err != nil {
+		return time.Time{}, err
+	}
+	return time.UnixMilli(c.expiryMillis()), nil
+}
+
 // takeWait is how long a node waits for a job before the client asks again. It is short, because a request is not
 // abandoned: the node could still lease a job for it.
 const takeWait = time.Second

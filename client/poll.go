@@ -18,13 +18,14 @@ type pollHead struct {
 	Code    events.Code    `json:"code"`
 	Subcode events.Subcode `json:"subcode"`
 	Error   string         `json:"error"`
+	Reason  string         `json:"reason"`
 }
 
 func (h *pollHead) err() error {
 	if h.Code == "" {
 		return nil
 	}
-	return quorum.Refusal(events.Answer{Node: h.Node, Code: h.Code, Subcode: h.Subcode, Error: h.Error})
+	return quorum.Refusal(events.Answer{Node: h.Node, Code: h.Code, Subcode: h.Subcode, Error: h.Error, Reason: h.Reason})
 }
 
 // poll sends a request for one of [events.PollOps], for which a node may wait as long as wait. It decodes the first

@@ -1,6 +1,16 @@
 package events
 
-import "time"
+import (
+	"time"
+	"unicode/utf8"
+)
+
+// MaxReported is the number of queues, and of logs, that a node's [Info] has at most.
+const MaxReported = 100
+
+// IsReportable reports whether a queue or a log may appear in an [Info], which must fit in a message, and as a label of
+// metrics.
+func IsReportable(prefix string) bool { return len(prefix) <= 256 && utf8.ValidString(prefix) }
 
 // QueueInfo counts the keys of a queue; see package job.
 type QueueInfo struct {
@@ -10,7 +20,7 @@ type QueueInfo struct {
 	Failed  int    `json:"failed"`
 	Ignored int    `json:"ignored"` // keys that are no jobs
 	Overdue int64  `json:"overdue"` // for how many milliseconds the oldest job has been due
-	// Partial means that there are further jobs, which are due later than all that are counted.
+	// Partial means that there may be further jobs.
 	Partial bool `json:"partial,omitempty"`
 }
 
@@ -29,7 +39,7 @@ func (q *QueueInfo) OverdueFor() time.Duration {
 	return (time.Duration(q.Overdue) * time.Millisecond).Truncate(time.Second)
 }
 
-// LogInfo describes a log for which readers wait; see package eventlog.
+// LogInfo describes a log; see package eventlog.
 type LogInfo struct {
 	Prefix string `json:"prefix"`
 	Last   int64  `json:"last"` // the number of its last entry

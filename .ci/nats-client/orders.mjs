@@ -16,6 +16,7 @@ const children = []
 const log = []
 const bus = {} // each node's NATS address
 const login = { NATS_USER: 'shop', NATS_CA: `${dir}/tls/ca.pem` }
+const customerLogin = { NATS_USER: 'customer' }
 
 // start runs a program. The child's ready resolves when it has printed that word.
 function start(name, program, args, env) {
@@ -37,7 +38,7 @@ function start(name, program, args, env) {
 
 const startNode = name => start(name, binary, ['-c', 'orders.toml', 'node', name])
 const startProgram = (name, node, env) => start(name, process.execPath, [`${name}.mjs`], { ...login, NATS_URL: bus[node], ...env })
-const startWorkers = () => [startProgram('worker', 'linux'), startProgram('worker', 'linux')]
+const startWorkers = () => ['worker', 'worker', 'accounts', 'accounts'].map(name => startProgram(name, 'linux'))
 
 function kill(...victims) {
   for (const child of victims) child.kill('SIGKILL')
@@ -56,12 +57,14 @@ async function startCluster() {
   writeFileSync(`${dir}/orders.toml`, config)
 
   const run = (...args) => execFileSync(binary, ['-c', 'orders.toml', ...args], { ...options, stdio: 'pipe' }).trim()
+  const addUser = (name, role) => run('users', 'add', name, '--role', role, '--file-only')
   run('certs')
-  run('users', 'add', 'admin', '--role', 'admin', '--file-only')
-  login.NATS_PASSWORD = run('users', 'add', 'shop', '--role', 'writer', '--file-only')
+  addUser('admin', 'admin')
+  login.NATS_PASSWORD = addUser('shop', 'writer')
+  customerLogin.NATS_PASSWORD = addUser('customer', 'writer')
 
-  const nodes = names.map(startNode)
-  await Promise.all(nodes.map(node => node.ready))
+  const nodes = Object.fromEntries(names.map(name => [name, startNode(name)]))
+  await Promise.all(Object.values(nodes).map(node => node.ready))
   return nodes
 }
 
@@ -90,13 +93,13 @@ process.on('exit', status => {
 for (const signal of ['SIGINT', 'SIGTERM']) process.on(signal, () => process.exit(1))
 
 savePrograms()
-const [linux] = await startCluster()
+const nodes = await startCluster()
 
-// The shop and the test use mac, which stays up, so no event between them is lost.
-Object.assign(process.env, login, { NATS_URL: bus.mac })
+// The shop and the test use mac, so no event between them is lost while that is up.
+Object.assign(process.env, login, customerLogin, { NATS_URL: bus.mac })
 const { dht, nc } = await import(`${dir}/dht.mjs`)
 const announced = []
-nc.subscribe('shop.orders.created', { callback: (_, event) => announced.push(event.json().id) })
+nc.subscribe('dht.public.shop.placed', { callback: (_, event) => announced.push(event.json().id) })
 
 // list returns the values under prefix, by the rest of their keys.
 async function list(prefix) {
@@ -107,7 +110,8 @@ async function list(prefix) {
 const resent = new Set() // these orders' events may be missing
 function ask(subject, request) {
   return until(`${subject} ${request.id}`, async () => {
-    const reply = await nc.request(subject, JSON.stringify(request), { timeout: 10_000 }).then(m => m.string(), e => `error: ${e}`)
+    const reply = await nc.request(`dht.ask.customer.${subject}`, JSON.stringify(request), { timeout: 10_000 })
+      .then(m => m.headers?.has('Nats-Service-Error') ? `error: ${m.string()}` : m.string(), e => `error: ${e}`)
     if (!reply.startsWith('error')) return reply
     resent.add(request.id)
     throw new Error(reply)
@@ -130,12 +134,12 @@ for (const [item, value] of Object.entries({ book: '2', lamp: '5', pen: '100' })
   await until('the stock', () => dht('put', { key: `stock/${item}`, value }))
 }
 
-// The first shop's holds outlast the test, so the workers must leave its orders alone.
+// The first shop's times to pay outlast the test, so the workers must leave its orders alone.
 const workers = startWorkers()
 const patientShop = startProgram('shop', 'mac', { HOLD_MS: 3_600_000 })
 await patientShop.ready
 
-const customer = startProgram('customer', 'mac')
+const customer = startProgram('customer', 'mac', customerLogin)
 await customer.closed
 assert.deepEqual(customer.lines, guide.match(/```text\n(.*?)\n```/s)[1].split('\n'))
 Object.assign(want, { 1: 'paid', 2: 'unpaid' })
@@ -157,26 +161,44 @@ await startProgram('shop', 'mac', { HOLD_MS: 1500 }).ready
 // Kill the workers and their node as soon as they have begun to cancel.
 await orderPens('pen-before')
 await until('the first cancellation', async () => Object.values(await list('order/')).includes('cancelled'))
-await kill(linux, ...workers)
+await kill(nodes.linux, ...workers)
 
-// No worker ever sees these holds.
+// These orders become due while no worker runs.
 await orderPens('pen-during')
-const hasNoPens = async prefix => !Object.values(await list(prefix)).includes('pen')
-await until('the holds to expire', () => hasNoPens('open/hold/'))
-assert.equal(await ask('shop.pay', { id: 'pen-during1' }), 'too late')
 assert.equal((await list('order/'))['pen-during1'], 'unpaid')
-
-await startNode('linux').ready
+nodes.linux = startNode('linux')
+await nodes.linux.ready
 startWorkers()
-await until('the workers to cancel all unpaid orders', () => hasNoPens('open/order/'))
+
+// Kill the other nodes in turn, so that the homes of the queue and the log are among the victims.
+const announcedBefore = [...announced]
+const orderedBefore = Object.keys(want)
+for (const name of ['android', 'mac']) {
+  await orderPens(`pen-${name}`)
+  await kill(nodes[name])
+  await startNode(name).ready
+}
+
+const hasUnpaidPens = async () => Object.values(await list('unpaid/')).some(job => JSON.parse(job).item === 'pen')
+await until('the workers to cancel all unpaid orders', async () => !await hasUnpaidPens())
+assert.equal(await ask('shop.pay', { id: 'pen-during1' }), 'too late')
 
 const pensSold = Object.keys(want).filter(id => id.startsWith('pen') && want[id] === 'paid').length
 assert.deepEqual(await list('order/'), want)
 assert.deepEqual(await list('stock/'), { book: '0', lamp: '0', pen: `${100 - pensSold}` })
 
 const sentOnce = id => !resent.has(id)
-assert.deepEqual(announced.filter(sentOnce).sort(), Object.keys(want).filter(sentOnce).sort())
+assert.deepEqual(announcedBefore.filter(sentOnce).sort(), orderedBefore.filter(sentOnce).sort())
 assert.equal(new Set(announced).size, announced.length)
+
+// The accounts have counted each entry of the log once.
+const { last } = await until('the log', () => dht('read', { prefix: 'orders/' }))
+const { position, ...counts } = await until('the accounts', async () => {
+  const accounts = await list('accounts/')
+  return JSON.parse(accounts.position).after === last && list('accounts/')
+})
+const count = state => `${Object.values(want).filter(s => s === state).length}`
+assert.deepEqual(counts, { placed: `${Object.keys(want).length}`, paid: count('paid'), cancelled: count('cancelled') })
 
 console.log('ok')
 process.exit()

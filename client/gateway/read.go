@@ -63,12 +63,14 @@ func parsePosition(message []byte) (p position, err error) {
 	return p, cmp.Or(eventlog.CheckName(p.log()), err, checkWait(p.Wait))
 }
 
-// read returns the reply to a request on dht.any.read.
-func (g *Gateway) read(poll bus.Poll) ([]byte, error) {
+// read returns the reply to a request on dht.any.read. It describes the last entry in e.
+func (g *Gateway) read(poll bus.Poll, e *events.Event) ([]byte, error) {
 	p, err := parsePosition(poll.Message)
 	if err != nil {
 		return nil, err
 	}
+	e.Key = p.log()
+
 	checkRights := func() error {
 		user, err := poll.Rights()
 		if err != nil {
@@ -87,6 +89,11 @@ func (g *Gateway) read(poll bus.Poll) ([]byte, error) {
 	}
 	if page.Code != "" {
 		return nil, &bus.PollError{Code: page.Code, Text: page.Error, Reply: encode(page)}
+	}
+
+	if len(page.Entries) > 0 {
+		e.Status = events.StatusFound
+		e.Key = eventlog.Key(p.log(), page.Next.after())
 	}
 	return encode(page), nil
 }

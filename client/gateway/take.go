@@ -38,13 +38,14 @@ type taken struct {
 	Ignored int            `json:"ignored,omitempty"`
 }
 
-// take returns the reply to a request on dht.any.take.
-func (g *Gateway) take(p bus.Poll) ([]byte, error) {
+// take returns the reply to a request on dht.any.take. It describes the job in e.
+func (g *Gateway) take(p bus.Poll, e *events.Event) ([]byte, error) {
 	r, err := parseTake(p.Message)
 	if err != nil {
 		return nil, err
 	}
 
+	e.Key = r.Prefix
 	r.MaxBytes = p.MaxBytes - maxTakenHead
 	r.Admit = func() (events.Author, error) {
 		user, err := p.Rights()
@@ -65,6 +66,9 @@ func (g *Gateway) take(p bus.Poll) ([]byte, error) {
 		return encode(taken{Node: g.options.Node, Status: events.StatusAbsent, Later: job.Later, Ignored: job.Ignored}), nil
 	}
 
+	e.Status = events.StatusFound
+	e.Key = job.Key
+	e.Bytes = int64(len(job.Value))
 	head := taken{
 		Node:    g.options.Node,
 		Status:  events.StatusFound,

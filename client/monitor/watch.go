@@ -200,6 +200,11 @@ func (w *watcher) renewLease() {
 }
 
 func (w *watcher) handleMessage(m *nats.Msg) {
+	if w.filter.isOfServices {
+		w.queue(messageLine(m, time.Now()))
+		return
+	}
+
 	for _, s := range NewReader(w.filter.subjects).Read(m.Subject, m.Reply, m.Data, time.Now()) {
 		w.correlator.Add(s)
 		// A node that has just started has no lease yet.

@@ -138,6 +138,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects requests: it is overloaded"
           description: Reduce the clients' concurrency, or add a node.
+      - alert: DhtJobsOverdue
+        expr: max by (job, queue) (dht_queue_overdue_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A job of {{ $labels.queue }} has been due for {{ $value | humanizeDuration }}"
+          description: Its workers have stopped, or are too few. `dht work PREFIX` counts the jobs.
       - alert: DhtFiles
         expr: process_open_fds{job="dht"} / process_max_fds{job="dht"} > 0.8
         for: 5m

@@ -61,6 +61,9 @@ tests:
       - {series: 'dht_request_duration_seconds_bucket{instance="north", op="get", le="+Inf"}', values: "0+10x120"}
       - {series: 'dht_requests_total{job="dht", instance="north", op="get", status="busy"}', values: "0+9x120"}
       - {series: 'dht_requests_total{job="dht", instance="east", op="get", status="corrupt"}', values: "_x50 1x70"}
+      - {series: 'dht_queue_overdue_seconds{job="dht", instance="north", queue="mail/"}', values: "0+60x120"}
+      - {series: 'dht_queue_overdue_seconds{job="dht", instance="east", queue="mail/"}', values: "0+60x120"}
+      - {series: 'dht_queue_overdue_seconds{job="dht", instance="east", queue="bills/"}', values: "60x120"}
       - {series: 'process_open_fds{job="dht", instance="north"}', values: "900x120"}
       - {series: 'process_max_fds{job="dht", instance="north"}', values: "1000x120"}
     promql_expr_test:
@@ -82,6 +85,7 @@ tests:
           - {labels: '{alertname="DhtLinkDown"}', value: 1}
           - {labels: '{alertname="DhtSlow"}', value: 1}
           - {labels: '{alertname="DhtBusy"}', value: 1}
+          - {labels: '{alertname="DhtJobsOverdue"}', value: 1}
           - {labels: '{alertname="DhtFiles"}', value: 1}
 
   - name: a node that is down raises one alert, not one per link

@@ -118,7 +118,7 @@ func TestUser_Subjects(t *testing.T) {
 		{">", nil, nil},
 	} {
 		for _, user := range []*access.User{reader, writer, monitor, alice} {
-			publish, subscribe := user.Subjects(s)
+			publish, subscribe := user.Subjects(s, nil)
 			if got := slices.Contains(publish, tt.subject); got != slices.Contains(tt.publish, user) {
 				t.Errorf("%+v may publish on %s: %t", user, tt.subject, got)
 			}
@@ -141,7 +141,7 @@ func TestUser_OwnSubjects(t *testing.T) {
 		{access.User{Name: "shop", Role: access.Monitor}, false},
 		{access.User{Name: "home", Role: access.Admin}, false}, // the cluster's prefix
 	} {
-		publish, subscribe := tt.user.Subjects(events.NewSubjects("home"))
+		publish, subscribe := tt.user.Subjects(events.NewSubjects("home"), nil)
 		own := tt.user.Name + ".>"
 		rights := []bool{
 			slices.Contains(publish, own),

@@ -133,6 +133,7 @@ func (d *Delegator) run(terms Terms, t *txn.Commit) (events.Answer, error) {
 	if err := d.Transactions.Run(batch, events.LevelQuorum, &t.Txn); err != nil {
 		return events.Answer{}, d.Transactions.Explain(t, err)
 	}
+	d.Transactions.NoteLogs(t)
 	return t.Answer(), nil
 }
 

@@ -88,6 +88,9 @@ type home struct {
 	hasLost bool  // changes since the latest scan began
 	behind  error // why that scan may have missed jobs
 	alarmAt int64
+
+	counts    events.QueueInfo // see report.go
+	countedAt time.Time
 }
 
 func newHome(ctx context.Context, prefix []byte, now func() time.Time) *home {
@@ -207,7 +210,7 @@ func (h *home) apply(c Change, isScanned bool) {
 				h.index.scanned++
 			}
 		default:
-			h.index.ignore(c.Key, c.Version)
+			h.index.ignore(c.Key, c.Version, head.IsParked)
 		}
 	})
 }

@@ -285,7 +285,7 @@ func TestIndex_KeepsTheNewerVersion(t *testing.T) {
 	newer := rank{5, events.Version{2}}
 	x.put([]byte("a"), newer)
 	x.put([]byte("a"), rank{9, events.Version{1}})
-	x.ignore([]byte("a"), events.Version{1})
+	x.ignore([]byte("a"), events.Version{1}, false)
 	if x.first() != nil {
 		t.Error("a job is offered before the first scan has ended")
 	}

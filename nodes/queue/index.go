@@ -48,7 +48,7 @@ type index struct {
 	complete rank // equals horizon, except during a scan
 	scanned  int  // jobs that the latest scan has found
 
-	ignored map[uint64]struct{} // hashes of the keys that are no jobs
+	ignored map[uint64]bool // by the hashes of the keys that are no jobs: whether each is a parked one
 }
 
 type entry struct {
@@ -58,7 +58,7 @@ type entry struct {
 }
 
 func newIndex() *index {
-	return &index{byKey: map[string]*entry{}, window: minWindow, ignored: map[uint64]struct{}{}}
+	return &index{byKey: map[string]*entry{}, window: minWindow, ignored: map[uint64]bool{}}
 }
 
 // put records that key is a job, unless the index knows that version of it, or a newer one.
@@ -80,13 +80,13 @@ func (x *index) put(key []byte, r rank) {
 }
 
 // ignore records that key is no job, unless the index knows a newer version of it.
-func (x *index) ignore(key []byte, version events.Version) {
+func (x *index) ignore(key []byte, version events.Version, isParked bool) {
 	if e := x.byKey[string(key)]; e != nil && e.Version.Compare(version) > 0 {
 		return
 	}
 	x.remove(key)
 	if len(x.ignored) < maxIgnored {
-		x.ignored[xxh3.Hash(key)] = struct{}{}
+		x.ignored[xxh3.Hash(key)] = isParked
 	}
 }
 

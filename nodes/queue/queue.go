@@ -25,7 +25,7 @@ import (
 
 const (
 	maxHomes = 256
-	// homeLasts is how long a home outlives its last question.
+	// homeLasts is how long a home outlives its last question, unless it has jobs to report.
 	homeLasts = 5 * time.Minute
 )
 
@@ -140,8 +140,11 @@ func (s *Server) endWhenIdle(h *usedHome) {
 	for ended := false; !ended; {
 		await(h.ctx, nil, homeLasts/10)
 
+		// The operator must still learn of overdue jobs when all workers have gone.
+		isNeeded := h.hasKeysToReport() && s.delegator.Coordinator.Executor([][]byte{h.prefix}) == ""
+
 		s.mu.Lock()
-		if h.askers == 0 && time.Since(h.askedAt) >= homeLasts {
+		if !isNeeded && h.askers == 0 && time.Since(h.askedAt) >= homeLasts {
 			h.end(errIdle)
 		}
 		ended = h.ctx.Err() != nil

@@ -174,7 +174,7 @@ func (s *Server) claim(r Request, o offer, author events.Author) (Result, *repor
 		If:     events.IfVersion,
 		Before: current.Version,
 		Author: author,
-		Route:  events.RouteAny,
+		Route:  events.RouteInner, // monitors show the take
 	})
 	switch {
 	case err != nil:

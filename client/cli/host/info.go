@@ -47,6 +47,9 @@ func (n *Node) describe(info *events.Info) {
 		info.Users = n.settings.UsersDigest()
 		n.usersFile.describe(info)
 	}
+	if g := n.gateway.Load(); g != nil {
+		g.Describe(info)
+	}
 	if n.healer != nil {
 		info.Healing = n.healer.Report()
 	}

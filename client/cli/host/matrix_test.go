@@ -295,12 +295,16 @@ func (l securedNode) overBus(t *testing.T, row rows) {
 		s.Of("bob").Broadcast(events.OpPut): "node",
 		// A user who may write has its own subjects, and may reply to itself.
 		"_INBOX.admin.x": "manage", "_INBOX.alice.x": "alice", "alice.x": "alice", "reader.x": "node",
+		// Between services, only the user that a subject names may publish.
+		"dht.public.alice.x": "alice", "dht.public.reader.x": "node", "dht.ask.alice.writer.x": "alice",
+		"dht.ask.reader.alice.x": "node", "dht.serve.alice.x": "node", "dht.reply.alice.linux.x": "alice",
 	}) {
 		row("bus, publish "+subject, class, try(subject, false))
 	}
 	for subject, class := range sorted(map[string]string{
 		">": "node", s.All(): "node", "_INBOX.>": "node", "_INBOX.bob.>": "node", "_INBOX.*": "node",
 		"$SYS.>": "node", "dht.peer.>": "node",
+		"dht.ask.>": "node", "dht.reply.>": "node", "dht.serve.>": "manage", "*.x": "node", "reader.>": "node",
 		s.Beats(): "user", s.Events(): "look", s.Of("alice").Events(): "alice", s.Of("*").Events(): "node",
 		s.Of("alice").Broadcast(events.OpPut): "node",
 	}) {

@@ -29,9 +29,9 @@ const statusExample = `  dht status
 
 const topHelp = `Show a live, full-screen view of the nodes.
 
-The view has the columns of dht status, the cluster's request rates, current
-problems, and the details of the selected node. It fits a terminal of 80×24,
-and shows more on a larger one.
+The view has the columns of dht status, the cluster's request rates, its queues
+and logs, current problems, and the details of the selected node. It fits a
+terminal of 80×24, and shows more on a larger one.
 
   Up, Down, k, j   select a node
   PgUp, PgDn       move by a page
@@ -53,11 +53,15 @@ a node. SUBJECT is a NATS subject pattern that selects requests and events; by
 default all are shown. On a narrow screen, a line drops its size, its latency
 and then its time, to keep the answers.
 
+SUBJECT may instead select the messages of services: shop.> for the login shop,
+dht.public.> or dht.serve.>. Each is shown with the start of its payload.
+
 Nodes never wait for a monitor. Messages that it cannot show in time are
 skipped and counted. The command needs the bus, so it does not work with --tcp.`
 
 const monitorExample = `  dht monitor
   dht monitor 'dht.event.linux.>'
+  dht monitor 'shop.>'
   dht monitor dht.put --for 10s --json`
 
 const watchHelp = `Print changes to keys as they happen, until interrupted.

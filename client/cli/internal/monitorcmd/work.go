@@ -100,7 +100,7 @@ func countJobs(ctx context.Context, a *app.App, prefix []byte) error {
 	}
 	defer c.Close()
 
-	now, err := c.ExpiryTime(ctx)
+	now, err := c.Now(ctx)
 	if err != nil {
 		return err
 	}
