@@ -210,3 +210,42 @@ func ExampleClient_Lock() {
 	fmt.Println(err)
 	// Output: <nil>
 }
+
+func ExampleClient_Work() {
+	c, err := client.Connect(client.Options{Servers: []string{os.Getenv("NATS_URL")}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer c.Close()
+
+	ctx, stop := context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	send := func(context.Context, []byte) error {
+		stop() // a service would go on
+		return nil
+	}
+
+	err = c.Commit(ctx, client.PutEntry([]byte("mail/7"), []byte(`{"due":0,"to":"ann"}`)))
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	handle := func(ctx context.Context, j client.Job) ([]client.Entry, error) {
+		return []client.Entry{client.LogEntry([]byte("sent/"), j.Key)}, send(ctx, j.Value)
+	}
+	err = c.Work(ctx, []byte("mail/"), client.WorkOptions{}, handle)
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	ctx, stop = context.WithTimeout(context.Background(), time.Minute)
+	defer stop()
+	for entry, err := range c.Log(ctx, client.Position{Log: "sent/"}) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(entry.Number, string(entry.Value))
+		stop()
+	}
+	// Output: 1 mail/7
+}

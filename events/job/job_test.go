@@ -73,14 +73,14 @@ func TestPark(t *testing.T) {
 		`{"due":0,"tries":3}raw`:                `{"failed":7,"tries":3}raw`,
 		`{ "tries":3, "d\u0075e" : 1.5 ,"a":1}`: `{ "tries":3, "failed":7 ,"a":1}`,
 	} {
-		head, _ := job.Parse([]byte(value))
+		head, _ := Parse([]byte(value))
 		parked := head.Park([]byte(value), 7)
-		if head, isJob := job.Parse(parked); string(parked) != want || isJob || !head.IsParked {
+		if head, isJob := Parse(parked); string(parked) != want || isJob || !head.IsParked {
 			t.Errorf("%s: got %s, which is parsed as %+v, %v; want %s, a parked job", value, parked, head, isJob, want)
 		}
 	}
 
-	if head, _ := job.Parse([]byte(`{"failed":7}`)); head.IsParked {
+	if head, _ := Parse([]byte(`{"failed":7}`)); head.IsParked {
 		t.Error("a value without tries counts as a parked job")
 	}
 }

@@ -33,7 +33,8 @@ The standard ~go_*~ and ~process_*~ metrics of the Prometheus Go client are expo
 | ~op~ | the operation, such as ~get~, ~put~ or ~delete~. A transaction counts once, as ~commit~, on the node that runs it |
 | ~status~ | the node's reply, such as ~stored~, ~not-stored~, ~found~ or ~absent~ |
 | ~path~ | ~route~ between embedded NATS servers, ~nats~ to an external server, ~tcp~ directly to another node |
-| ~state~ | ~up~, ~down~, or ~idle~ if the connection has not been needed yet |
+| ~state~ | of a link: ~up~, ~down~, or ~idle~ if the connection has not been needed yet |
+| ~queue~, ~log~ | the prefix of a [queue or log](../guides/monitoring.md#watch-queues-and-logs). Several nodes may report one, so take the maximum |
 | ~health~ | the node's [health](../guides/monitoring.md#health) |
 | ~reason~ | of ~dht_ready~, an [error code](errors.md) or empty; otherwise that of a [refusal](applications.md#refusals) |
 | ~user~ | the name of a user; empty without a login |
@@ -49,6 +50,8 @@ func TestMetrics_Reference(t *testing.T) {
 	info.Disk = events.Disk{Free: 1, Size: 2}
 	info.Refusals = []events.RefusalCount{{Count: 1}}
 	info.Took = map[events.Op]events.Histogram{events.OpGet: {}}
+	info.Queues = []events.QueueInfo{{Prefix: "mail/"}}
+	info.Logs = []events.LogInfo{{Prefix: "audit/"}}
 	node := Backend{Info: func() events.Info { return info }, Ready: func() error { return nil }}
 	rows := metricRows(t, node)
 	described := make(chan *prometheus.Desc, 1000)
