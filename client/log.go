@@ -45,11 +45,15 @@ type LogGapError struct {
 
 func (e *LogGapError) Error() string {
 	last := *e.Next.After
+	if e.Missed == 1 {
+		return fmt.Sprintf("entry %d of the log %q has expired or was deleted", last, e.Next.Log)
+	}
 	return fmt.Sprintf("entries %d to %d of the log %q have expired or were deleted", last-e.Missed+1, last, e.Next.Log)
 }
 
-// ErrLogRewound reports that an undo or a restore has taken back the entry that a reader has read last.
-var ErrLogRewound = errors.New("the log was taken back")
+// ErrLogRewound reports that an undo or a restore has taken back the entry that a reader has read last, or that
+// the log has never had it.
+var ErrLogRewound = errors.New("the position is not in the log")
 
 const (
 	// logWait is how long a node waits for an entry before the client asks again.
@@ -153,7 +157,7 @@ func (r *logCursor) readPage(ctx context.Context, wait time.Duration) (more bool
 		r.position = page.Next
 		return r.yield(LogRecord{}, &LogGapError{Missed: page.Missed, Next: page.Next}), nil
 	case page.Subcode == events.SubcodeLogRewound:
-		return false, fmt.Errorf("%w: %w", ErrLogRewound, page.err())
+		return false, fmt.Errorf("%w: %w: %s", events.ErrRefused, ErrLogRewound, page.Error)
 	case page.Code != "":
 		return false, page.err()
 	}

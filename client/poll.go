@@ -52,8 +52,8 @@ func (c *Client) poll(ctx context.Context, op events.Op, request any, wait time.
 		return true
 	})
 	if reply == nil {
-		silence := events.SubcodeNoAnswer.Errorf("%w: no node has answered the %s: see dht status; nodes of 0.15.0 "+
-			"do not serve it", events.ErrOwnerOffline, op)
+		silence := events.SubcodeNoAnswer.Errorf("%w: no node has answered the %s: see dht status",
+			events.ErrOwnerOffline, op)
 		return nil, withContextErr(ctx, cmp.Or(c.checkOpen(), err, silence))
 	}
 

@@ -26,7 +26,7 @@ const (
 )
 
 // ErrLeaseLost reports that a worker cannot finish its job, because the lease has run out or the key has changed.
-var ErrLeaseLost = errors.New("the job's lease is lost")
+var ErrLeaseLost = errors.New("the lease has run out, or another client has changed the job")
 
 // WorkOptions configure [Client.Work].
 type WorkOptions struct {
@@ -106,7 +106,7 @@ func (c *Client) try(ctx context.Context, j Job, o WorkOptions,
 	l := newJobLease(c, j, o.Lease)
 
 	// A job that kills its workers fails no try, so it is parked before it can kill another.
-	err := fmt.Errorf("it has been taken %d times without being finished", j.Tries-1)
+	err := errors.New("no worker has finished it within its tries")
 	if j.Tries <= int64(o.Tries) {
 		var entries []Entry
 		l.keepDuring(ctx, func(ctx context.Context) { entries, err = handle(ctx, j) })
@@ -196,11 +196,16 @@ func (l *jobLease) extend(ctx context.Context) error {
 	return err
 }
 
+// minLeaseWrites is how often a write is attempted even if the lease has ended. The job may still be free, and the first
+// attempt may have taken the whole lease.
+const minLeaseWrites = 3
+
 // retry repeats a write after transient errors, until the lease ends.
 func (l *jobLease) retry(ctx context.Context, write func() error) error {
 	for failures := 0; ; failures++ {
 		err := write()
-		if !l.client.isTransient(err) || time.Now().After(l.ends) || sleep.For(ctx, retryPause(failures)) != nil {
+		isOver := time.Now().After(l.ends) && failures+1 >= minLeaseWrites
+		if !l.client.isTransient(err) || isOver || sleep.For(ctx, retryPause(failures)) != nil {
 			return err
 		}
 	}
@@ -262,7 +267,7 @@ func (l *jobLease) finish(ctx context.Context, entries []Entry) error {
 	}
 	entries = slices.Insert(entries, 0, own)
 
-	var unknown error
+	mayBeApplied := false
 	err := l.retry(ctx, func() error {
 		if err := l.settle(ctx); err != nil {
 			return err
@@ -270,17 +275,17 @@ func (l *jobLease) finish(ctx context.Context, entries []Entry) error {
 		entries[0].request.If = events.IfVersion
 		entries[0].request.Before = l.version
 		err := l.client.Commit(ctx, entries...)
-		if errors.Is(err, events.ErrUnknown) {
-			unknown = err
-		}
+		mayBeApplied = mayBeApplied || errors.Is(err, events.ErrUnknown)
 		return err
 	})
 
 	failed, ok := errors.AsType[*ConditionError](err)
 	switch {
+	case err == nil:
+		return nil
 	case !ok || !bytes.Equal(failed.Key, l.key):
-		return err
-	case unknown != nil: // the earlier attempt has finished the job, or another worker has it now
+		return fmt.Errorf("commit its result: %w", err)
+	case mayBeApplied: // the earlier attempt has finished the job, or another worker has it now
 		return nil
 	}
 	return ErrLeaseLost

@@ -52,6 +52,9 @@ func (r logReader) page(p position, last int64) (logPage, error) {
 		page.Code = events.ErrRefused
 		page.Subcode = events.SubcodeLogRewound
 		page.Error = fmt.Sprintf("entry %d is not the one that was read: an undo or a restore has taken the log back", after)
+		if p.Sum == "" {
+			page.Error = fmt.Sprintf("the log ends at entry %d, before %d", last, after)
+		}
 		return page, nil
 	}
 

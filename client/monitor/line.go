@@ -29,6 +29,9 @@ type Line struct {
 	Lost    int64         // number of messages or lines lost
 	Caveat  bool          // the note describes how the monitor works, and reports nothing that has happened
 
+	// User is the sender of an [EventMessage] that a node has relayed.
+	User string
+
 	// Commit is set for a transaction. Key is then its first key, and the answer is from the node that has run it.
 	Commit *events.CommitSummary
 }
@@ -49,6 +52,7 @@ type lineJSON struct {
 	Event   events.EventType `json:"event,omitempty"`
 	Op      events.Op        `json:"op,omitempty"`
 	Node    string           `json:"node,omitempty"`
+	User    string           `json:"user,omitempty"`
 	client.KeyText
 	Version events.Version        `json:"version,omitzero"`
 	Bytes   int64                 `json:"bytes,omitempty"`
@@ -76,7 +80,7 @@ func (l Line) MarshalJSON() ([]byte, error) {
 		Time: l.Time.UTC().Format("2006-01-02T15:04:05.000Z"), Event: l.Event, Op: l.Op, Node: l.Node,
 		KeyText: client.TextOf(l.Key), Version: l.Version,
 		Bytes: l.Bytes, Expires: l.Expires, US: l.Took.Microseconds(), Detail: l.Detail, Lost: l.Lost,
-		Outcome: l.Outcome, Cause: l.Cause, Commit: l.Commit,
+		Outcome: l.Outcome, Cause: l.Cause, Commit: l.Commit, User: l.User,
 	}
 	if l.Op != "" || l.Event != "" {
 		out.Subject = &l.Subject

@@ -1,7 +1,9 @@
 package monitor
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/nats-io/nats.go"
@@ -30,7 +32,12 @@ func NewServiceFilter(s events.Subjects, pattern string) (Filter, error) {
 	// A single token is more likely meant as a key.
 	isPrivate := !f.overlaps(s.All()) && len(f.pattern) > 1
 	f.isOfServices = isPrivate || slices.ContainsFunc([]string{s.AllPublic(), s.AllServed()}, f.overlaps)
-	if !f.isOfServices {
+	switch {
+	case f.isOfServices:
+	case f.overlaps(s.Ask("*")):
+		return Filter{}, fmt.Errorf("%w: pattern %q: watch the requests between services on %s",
+			events.ErrBadRequest, pattern, s.AllServed())
+	default:
 		return Filter{}, err
 	}
 	return f, nil
@@ -39,12 +46,18 @@ func NewServiceFilter(s events.Subjects, pattern string) (Filter, error) {
 // IsOfServices reports whether f selects the messages of services, instead of requests and events.
 func (f Filter) IsOfServices() bool { return f.isOfServices }
 
-func messageLine(m *nats.Msg, at time.Time) Line {
-	return Line{
+func (f Filter) messageLine(m *nats.Msg, at time.Time) Line {
+	l := Line{
 		Time:    at,
 		Subject: m.Subject,
 		Event:   EventMessage,
 		Bytes:   int64(len(m.Data)),
 		Detail:  string(m.Data[:min(len(m.Data), maxShownPayload)]),
 	}
+
+	// On any other subject, the sender could have set the header itself.
+	if strings.HasPrefix(m.Subject, strings.TrimSuffix(f.subjects.AllServed(), ">")) {
+		l.User = m.Header.Get(events.UserHeader)
+	}
+	return l
 }

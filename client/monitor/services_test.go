@@ -22,6 +22,7 @@ func TestNewServiceFilter(t *testing.T) {
 		"dht.>":              "requests",
 		"dht.any.take":       "requests",
 		"shop":               "invalid",
+		"dht.ask.>":          "invalid",
 		"dht.putt":           "invalid",
 	} {
 		f, err := monitor.NewServiceFilter(events.NewSubjects(""), pattern)

@@ -201,7 +201,7 @@ func (w *watcher) renewLease() {
 
 func (w *watcher) handleMessage(m *nats.Msg) {
 	if w.filter.isOfServices {
-		w.queue(messageLine(m, time.Now()))
+		w.queue(w.filter.messageLine(m, time.Now()))
 		return
 	}
 

@@ -9,6 +9,7 @@ import (
 	"bytes"
 	"encoding/json/jsontext"
 	"fmt"
+	"slices"
 	"strconv"
 	"time"
 
@@ -26,6 +27,7 @@ type Head struct {
 	IsParked bool // it has the numbers "failed" and "tries", and no "due"
 
 	dueName, dueAt, triesAt span // triesAt is zero if the field is missing
+	failed                  span // the whole member; zero if it is missing
 }
 
 // span is the position of a number in a value.
@@ -38,7 +40,6 @@ func Parse(value []byte) (h Head, isJob bool) {
 		return Head{}, false
 	}
 
-	hasFailed := false
 	for in.PeekKind() == '"' {
 		quoted, err := in.ReadValue()
 		if err != nil {
@@ -60,7 +61,7 @@ func Parse(value []byte) (h Head, isJob bool) {
 			h.dueName = nameAt
 			h.dueAt = at
 		case name == "failed" && kind == '0':
-			hasFailed = true
+			h.failed = span{nameAt.start, at.end}
 		case name == "tries" && (kind == '0' || kind == 'n'):
 			h.Tries = parseNumber(raw)
 			h.triesAt = at
@@ -73,7 +74,7 @@ func Parse(value []byte) (h Head, isJob bool) {
 		return Head{}, false
 	}
 	if h.dueAt.end == 0 {
-		return Head{IsParked: hasFailed && h.triesAt.end != 0}, false
+		return Head{IsParked: h.failed.end != 0 && h.triesAt.end != 0}, false
 	}
 	return h, true
 }
@@ -111,5 +112,16 @@ func (h Head) Rewrite(value []byte, due, tries int64) []byte {
 // Park returns a copy of value, from which h was parsed, in which "failed" with the given time replaces "due". It is
 // then no job any more.
 func (h Head) Park(value []byte, at int64) []byte {
+	// A job that was enqueued again may still have the time of its earlier failure. A comma separates that from "due".
+	if old := h.failed; old.end != 0 {
+		if old.start < h.dueName.start {
+			old.end += bytes.IndexByte(value[old.end:], ',') + 1
+		} else {
+			old.start = bytes.LastIndexByte(value[:old.start], ',')
+		}
+		value = slices.Concat(value[:old.start], value[old.end:])
+		h, _ = Parse(value)
+	}
+
 	return fmt.Appendf(nil, `%s"failed":%d%s`, value[:h.dueName.start], at, value[h.dueAt.end:])
 }

@@ -58,7 +58,7 @@ func NewServer(d *delegate.Delegator, source Source) *Server {
 // Close ends all homes, and the waiting of all takes.
 func (s *Server) Close() {
 	s.mu.Lock()
-	s.stop(fmt.Errorf("%w: %s is stopping: ask again", events.ErrUnreachable, s.delegator.Coordinator.Node.Name))
+	s.stop(fmt.Errorf("%w: the node is stopping: ask again", events.ErrUnreachable))
 	s.mu.Unlock()
 	s.running.Wait()
 }

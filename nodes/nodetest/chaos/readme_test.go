@@ -109,7 +109,7 @@ func tourOneMachine(t *testing.T, m machine, steps []tourStep, login ...nats.Opt
 	defer up.stop()
 	up.await(`Ready\.`)
 
-	for i, step := range steps[1:] {
+	for _, step := range steps[1:] {
 		var output string
 		switch {
 		case strings.HasPrefix(step.command, "nats"):
@@ -123,17 +123,11 @@ func tourOneMachine(t *testing.T, m machine, steps []tourStep, login ...nats.Opt
 				return regexp.MustCompile(outputPattern(step.output[0])).MatchString(output)
 			})
 			monitor.stop()
-		case strings.HasPrefix(step.command, "dht watch"):
-			watch := run(step.command)
-			needs.Until(t, "the watch sees the key expire", func() bool {
-				// On a slow machine, the key of the previous step may expire before the watch has begun.
-				if !strings.Contains(run("dht keys").wait(true).output(), "hold/") {
-					m.natsRequest(t, steps[i].command, login...)
-				}
-				output = watch.output()
-				return regexp.MustCompile(outputPattern(step.output[0])).MatchString(output)
-			})
-			watch.stop()
+		case strings.HasPrefix(step.command, "dht work"):
+			worker := run(step.command)
+			worker.await(outputPattern(step.output[0]))
+			output = worker.output()
+			worker.stop()
 		case strings.HasPrefix(step.command, "dht dump --node"):
 			needs.Until(t, "the node has the key", func() bool { // its copy may follow the reply to the put
 				output = run(step.command).wait(true).output()

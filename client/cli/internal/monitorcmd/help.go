@@ -53,15 +53,16 @@ a node. SUBJECT is a NATS subject pattern that selects requests and events; by
 default all are shown. On a narrow screen, a line drops its size, its latency
 and then its time, to keep the answers.
 
-SUBJECT may instead select the messages of services: shop.> for the login shop,
-dht.public.> or dht.serve.>. Each is shown with the start of its payload.
+SUBJECT may instead select the messages of services, which are shown with the
+start of their payloads: dht.public.> has their events, dht.serve.> their
+requests to each other, and shop.> the private subjects of the login shop.
 
 Nodes never wait for a monitor. Messages that it cannot show in time are
 skipped and counted. The command needs the bus, so it does not work with --tcp.`
 
 const monitorExample = `  dht monitor
   dht monitor 'dht.event.linux.>'
-  dht monitor 'shop.>'
+  dht monitor 'dht.serve.shop.>'
   dht monitor dht.put --for 10s --json`
 
 const watchHelp = `Print changes to keys as they happen, until interrupted.

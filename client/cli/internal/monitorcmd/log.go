@@ -156,10 +156,10 @@ func (f *logFlags) advise(a *app.App, log string, err error) error {
 	key := shellword.Quote(f.position)
 	switch {
 	case isGap && f.position == "":
-		return app.WithAdvice(err, fmt.Sprintf("to go on without them, pass --after %d", *gap.Next.After))
+		return app.WithAdvice(err, fmt.Sprintf("to go on after the gap, pass --after %d", *gap.Next.After))
 	case isGap:
 		next, _ := json.Marshal(gap.Next) // it was decoded from JSON
-		return app.WithAdvice(err, "to go on without them, run "+
+		return app.WithAdvice(err, "to go on after the gap, run "+
 			a.CommandLine("dht put "+key+" "+shellword.Quote(string(next))))
 	case errors.Is(err, client.ErrLogRewound) && f.position != "":
 		return app.WithAdvice(err, fmt.Sprintf("see what remains with %s, then delete the key %s, and pass --after",
@@ -213,7 +213,7 @@ func (s *storedPosition) load(ctx context.Context, first client.Position) (clien
 
 	var p client.Position
 	if json.Unmarshal(r.Value, &p) != nil || p.Log != first.Log {
-		return p, app.Usagef("the key %s has a value that is no position in this log: choose another key",
+		return p, app.Usagef("the key %s does not hold a position in this log: choose another key",
 			term.Legible(s.key))
 	}
 	s.version = r.Version

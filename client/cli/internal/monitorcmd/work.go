@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/client/cli/internal/app"
+	"dht/client/cli/internal/proc"
 	"dht/client/cli/internal/term"
 	"dht/events"
 	"dht/events/job"
@@ -80,8 +81,14 @@ func work(ctx context.Context, a *app.App, prefix []byte, command string, o clie
 		a.Cautionf("%s", term.Visible(err.Error()))
 	}
 
-	h := handler{app: a, client: c, command: command}
+	if err := proc.KillChildrenOnExit(); err != nil {
+		return err
+	}
+	h := handler{app: a, client: c, command: command, isTethered: true}
+	working := ctx
 	return c.Work(ctx, prefix, o, func(ctx context.Context, j client.Job) ([]client.Entry, error) {
+		defer context.AfterFunc(working, func() { a.Cautionf("stopping after the job %s", term.Legible(j.Key)) })()
+
 		change := client.Change{Type: "job", Key: j.Key, Value: j.Value}
 		err := h.execute(ctx, change, fmt.Sprint("DHT_TRIES=", j.Tries))
 		if err != nil && ctx.Err() != nil {
@@ -127,7 +134,7 @@ func countJobs(ctx context.Context, a *app.App, prefix []byte) error {
 		line += fmt.Sprintf("; the oldest has been due for %v", q.OverdueFor())
 	}
 	if q.Ignored > 0 {
-		line += "; " + prose.Count(q.Ignored, "key is no job", "keys are no jobs") +
+		line += "; " + prose.Count(q.Ignored, "key is not a job", "keys are not jobs") +
 			`: a job begins with a JSON object such as {"due":0}`
 	}
 	_, err = fmt.Fprintln(a.Out, line)

@@ -4,6 +4,7 @@ package proc
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -29,6 +30,33 @@ func Shell(ctx context.Context, command string) *exec.Cmd {
 	cmd.SysProcAttr = newProcessGroup()
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	return cmd
+}
+
+// RunTethered runs a command of [Shell]. If this process dies meanwhile, the command's whole group gets SIGTERM. The
+// system would at most end the shell, and not the programs that it has started.
+func RunTethered(cmd *exec.Cmd) error {
+	// The guard reads the group's ID, and then a line that releases it. Without that line, its input has been closed by
+	// this process's death.
+	guard := exec.Command("sh", "-c", `read group && { read released || kill -TERM -$group; }`)
+	Detach(guard)
+	tether, err := guard.StdinPipe()
+	if err == nil {
+		err = guard.Start()
+	}
+	if err != nil {
+		return err
+	}
+	defer func() {
+		_ = tether.Close()
+		_ = guard.Wait() // its status says nothing about the command
+	}()
+
+	if err := cmd.Start(); err != nil {
+		return err
+	}
+	fmt.Fprintln(tether, cmd.Process.Pid)
+	defer fmt.Fprintln(tether)
+	return cmd.Wait()
 }
 
 // KillChildrenOnExit does nothing on Unix. Where the system can end a child with its parent, newProcessGroup arranges

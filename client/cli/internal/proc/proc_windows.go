@@ -36,6 +36,9 @@ func Shell(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
+// RunTethered only runs cmd on Windows: see [KillChildrenOnExit].
+func RunTethered(cmd *exec.Cmd) error { return cmd.Run() }
+
 // KillGroup does nothing on Windows: see [KillChildrenOnExit].
 func KillGroup(*exec.Cmd) {}
 
