@@ -177,6 +177,38 @@ func TestWork_LosesTheLease(t *testing.T) {
 	}
 }
 
+func TestWork_AfterAnUnknownExtension(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	c := newCluster(t, example(1, 1))
+	cl := c.client()
+
+	const extended = `{"due":4000000000000,"tries":1}`
+	for _, tt := range []struct {
+		name, stored string
+		want         error
+		effects      string // so far
+	}{
+		{"it was not applied", "", nil, "1"},
+		{"it was applied", extended, nil, "2"},
+		{"another worker has the job", `{"due":4000000000000,"tries":2}`, client.ErrLeaseLost, "2"},
+	} {
+		c.put(cl, "mail/1", `{"due":0}`)
+		j, err := cl.Take(t.Context(), []byte("mail/"), time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if tt.stored != "" {
+			c.put(cl, "mail/1", tt.stored)
+		}
+
+		err = client.FinishAfterUnknownWrite(t.Context(), cl, j, []byte(extended), client.AddEntry([]byte("effects"), 1))
+		if effects := c.get(cl, "effects"); !errors.Is(err, tt.want) || effects != tt.effects {
+			t.Errorf("%s: got %v and %s effects, want %v and %s", tt.name, err, effects, tt.want, tt.effects)
+		}
+	}
+}
+
 func TestWork_EndsIfItCanNeverTakeAJob(t *testing.T) {
 	t.Parallel()
 	cl := newCluster(t, example(1, 1)).client()

@@ -51,7 +51,8 @@ func (r logReader) page(p position, last int64) (logPage, error) {
 	if isReplaced || (!isKept && last < after) {
 		page.Code = events.ErrRefused
 		page.Subcode = events.SubcodeLogRewound
-		page.Error = fmt.Sprintf("entry %d is not the one that was read: an undo or a restore has taken the log back", after)
+		page.Error = fmt.Sprintf("entry %d is not the one that was read: an undo or a restore has taken the log back",
+			after)
 		if p.Sum == "" {
 			page.Error = fmt.Sprintf("the log ends at entry %d, before %d", last, after)
 		}

@@ -46,7 +46,8 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 // ignored, and any other field is an error. An empty message has no fields.
 func parseFields(data []byte, into any, valid ...string) (nullKey bool, err error) {
 	if len(data) > maxRequest {
-		return false, fmt.Errorf("%w: the request has %d bytes, and the limit is %d", events.ErrTooLarge, len(data), maxRequest)
+		return false, fmt.Errorf("%w: the request has %d bytes, and the limit is %d",
+			events.ErrTooLarge, len(data), maxRequest)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
 		return false, nil

@@ -63,7 +63,8 @@ func (g *Gateway) take(p bus.Poll, e *events.Event) ([]byte, error) {
 	case err != nil:
 		return nil, err
 	case job.Key == nil:
-		return encode(taken{Node: g.options.Node, Status: events.StatusAbsent, Later: job.Later, Ignored: job.Ignored}), nil
+		none := taken{Node: g.options.Node, Status: events.StatusAbsent, Later: job.Later, Ignored: job.Ignored}
+		return encode(none), nil
 	}
 
 	e.Status = events.StatusFound
@@ -92,8 +93,8 @@ func parseTake(message []byte) (queue.Request, error) {
 	case !bytes.HasSuffix(prefix, []byte("/")): // so that no slip makes jobs of all keys
 		err = fmt.Errorf(`%w: the prefix of a queue must end with a slash, as in {"prefix":"mail/"}`, events.ErrBadRequest)
 	case lease < minLease.Milliseconds() || lease > maxLease.Milliseconds():
-		err = fmt.Errorf("%w: lease %d: use %d to %d milliseconds", events.ErrBadRequest, lease, minLease.Milliseconds(),
-			maxLease.Milliseconds())
+		err = fmt.Errorf("%w: lease %d: use %d to %d milliseconds", events.ErrBadRequest, lease,
+			minLease.Milliseconds(), maxLease.Milliseconds())
 	default:
 		err = cmp.Or(checkWait(r.Wait), events.CheckKey(prefix))
 	}

@@ -119,7 +119,7 @@ func (s *Server) handleAsk(m *nats.Msg) {
 	if m.Reply != "" {
 		relayed.Reply = s.Subjects.Reply(to, s.node.Name, rand.Text())
 		if !s.group.asks.add(relayed.Reply, ask{from: from, to: to, inbox: m.Reply}) {
-			s.refuseAsk(m.Reply, fmt.Errorf("%w: too many requests await their replies at %s", events.ErrBusy, s.node.Name))
+			s.refuseAsk(m.Reply, fmt.Errorf("%w: too many requests await their replies: try again", events.ErrBusy))
 			return
 		}
 	}

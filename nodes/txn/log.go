@@ -32,7 +32,8 @@ func appendToLog(view *View, r *events.Request) (int64, error) {
 	if n > eventlog.MaxNumber {
 		return 0, fmt.Errorf("%w: the log %q has used its last number", events.ErrTooLarge, r.Key)
 	}
-	entry := events.Request{Key: eventlog.Key(r.Key, n), Value: eventlog.Encode(view.Now().UnixMilli(), r.Value), TTL: r.TTL}
+	stored := eventlog.Encode(view.Now().UnixMilli(), r.Value)
+	entry := events.Request{Key: eventlog.Key(r.Key, n), Value: stored, TTL: r.TTL}
 	if _, err := view.do(events.OpPut, entry); err != nil {
 		return 0, err
 	}

@@ -13,6 +13,7 @@ import (
 
 	"dht/client"
 	"dht/client/dhttest"
+	"dht/client/monitor"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
@@ -129,6 +130,32 @@ func TestTake_LeaseAndTries(t *testing.T) {
 		}
 		p.want("dht.any.commit", first.finish(), "unchanged")
 		p.want("dht.any.commit", second.finish(), "stored")
+	})
+}
+
+func TestTake_CountsInTheInfo(t *testing.T) {
+	inEachCluster(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		c := clientOf(t, cluster)
+		putAll(t, c, map[string]string{
+			"mail/1":      `{"due":0}`,
+			"mail/2":      `{"due":0}`,
+			"mail/later":  `{"due":4000000000000}`,
+			"mail/parked": `{"failed":1,"tries":10}`,
+			"mail/note":   "text",
+		})
+		plainClientOf(t, cluster.Nodes[0]).take(time.Hour)
+
+		needs.Eventually(t, func() error {
+			nodes, err := c.Status(t.Context())
+			queues := monitor.Queues(nodes)
+			if len(queues) == 1 && queues[0].Overdue > 0 {
+				want := events.QueueInfo{Prefix: "mail/", Due: 1, Later: 2, Failed: 1, Ignored: 1, Overdue: queues[0].Overdue}
+				if queues[0] == want {
+					return nil
+				}
+			}
+			return fmt.Errorf("got %+v, %v; want an overdue job, two later ones, and one that has failed", queues, err)
+		})
 	})
 }
 
