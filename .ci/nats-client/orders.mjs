@@ -193,11 +193,12 @@ assert.equal(new Set(announced).size, announced.length)
 
 // The accounts have counted each entry of the log once.
 const { last } = await until('the log', () => dht('read', { prefix: 'orders/' }))
-const { position, ...counts } = await until('the accounts', async () => {
+const counts = await until('the accounts', async () => {
   const accounts = await list('accounts/')
   return JSON.parse(accounts.position).after === last && list('accounts/')
 })
 const count = state => `${Object.values(want).filter(s => s === state).length}`
+delete counts.position
 assert.deepEqual(counts, { placed: `${Object.keys(want).length}`, paid: count('paid'), cancelled: count('cancelled') })
 
 console.log('ok')

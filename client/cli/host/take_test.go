@@ -57,7 +57,9 @@ func (j takenJob) finish() string {
 
 // inEachCluster runs test on three nodes that share the keys evenly, with one copy and with three.
 func inEachCluster(t *testing.T, test func(*testing.T, *dhttest.Cluster)) {
-	needs.Time(t)
+	if testing.Short() {
+		t.Skip("slow")
+	}
 	t.Parallel()
 	for _, copies := range []int{1, 3} {
 		t.Run(fmt.Sprint(copies), func(t *testing.T) { test(t, dhttest.NewCluster(t, 3, dhttest.Copies(copies))) })
