@@ -24,7 +24,6 @@ import (
 
 // inEachLayout runs test on one machine, which takes no locks, and on three with one and with three copies.
 func inEachLayout(t *testing.T, test func(*fixture)) {
-	needs.Time(t)
 	t.Parallel()
 	for _, layout := range []struct{ nodes, copies int }{{1, 1}, {3, 1}, {3, 3}} {
 		t.Run(fmt.Sprintf("%d nodes, %d copies", layout.nodes, layout.copies), func(t *testing.T) {
@@ -132,6 +131,7 @@ func (f *fixture) wantSplit(op client.Operation, change func(*restore.Options), 
 func keyList(keys string) [][]byte { return bytes.Fields([]byte(keys)) }
 
 func TestUndo_RevertsTransactionsWhole(t *testing.T) {
+	needs.Time(t)
 	// In each, # stands for the number of the shape, so that no two share a folder.
 	shapes := []struct {
 		name, commands string
@@ -176,6 +176,7 @@ func TestUndo_RevertsTransactionsWhole(t *testing.T) {
 }
 
 func TestUndo_RefusesHalfOfATransfer(t *testing.T) {
+	needs.Time(t)
 	inEachLayout(t, func(f *fixture) {
 		f.setUp("a/1 b/1 a/2 b/2 a/3 b/3")
 		want := f.dump("")
@@ -245,6 +246,7 @@ func TestUndo_IsOneCommit(t *testing.T) {
 
 // Only what the client has sent as a transaction is one. Each of these has a key that the application writes again.
 func TestUndo_SparesLaterWritesOfBulkChanges(t *testing.T) {
+	needs.Time(t)
 	inEachLayout(t, func(f *fixture) {
 		f.setUp("pipe/1 pipe/2 del/1 del/2 both/1 both/2 load/1 load/2")
 		want := f.dump("")
