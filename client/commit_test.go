@@ -236,16 +236,18 @@ func TestCommit_ReplacesNoLaterWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 
-		// The condition lets the test capture a message that has had no effect.
-		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-		_ = cl.Commit(ctx, client.PutEntry([]byte("price"), []byte("old")),
-			client.CheckEntry([]byte("go"), client.IfPresent()))
-		<-ctx.Done()
-		cancel()
-		delayed, err := sent.NextMsg(needs.Patience)
-		if err != nil {
-			t.Fatal(err)
-		}
+		// The condition lets the test capture a message that has had no effect. On a busy machine, the commit may time
+		// out unsent, or be sent before its server knows of the subscription.
+		var delayed *nats.Msg
+		needs.Eventually(t, func() error {
+			ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+			defer cancel()
+			_ = cl.Commit(ctx, client.PutEntry([]byte("price"), []byte("old")),
+				client.CheckEntry([]byte("go"), client.IfPresent()))
+			<-ctx.Done()
+			delayed, err = sent.NextMsg(time.Second)
+			return err
+		})
 
 		c.put(cl, "go", "")
 		c.put(cl, "price", "later")

@@ -41,6 +41,11 @@ func TestDeploy_Prometheus(t *testing.T) {
 			return p.get("query?query="+url.QueryEscape(query), &found) && len(found.Result) > 0
 		})
 	}
+	d.eventually("a queue is reported", func() bool {
+		d.dht("work", "mail/", "--exec", "true", "--for", "1s")
+		var found struct{ Result []any }
+		return p.get("query?query=dht_queue_jobs", &found) && len(found.Result) == 3
+	})
 	d.eventually("no alert is raised", func() bool {
 		rules := p.rules()
 		return len(rules) > 10 && !slices.ContainsFunc(rules, func(r rule) bool {
