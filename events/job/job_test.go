@@ -85,4 +85,7 @@ func TestPark(t *testing.T) {
 	if head, _ := Parse([]byte(`{"failed":7}`)); head.IsParked {
 		t.Error("a value without tries counts as a parked job")
 	}
+	if head, _ := Parse([]byte(`{"tries":7}`)); head.IsParked {
+		t.Error("a value that has not failed counts as a parked job")
+	}
 }

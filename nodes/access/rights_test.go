@@ -186,3 +186,20 @@ func TestUser_CheckMessage_ChecksTheEntriesOfACommit(t *testing.T) {
 		}
 	}
 }
+
+func TestSubjects_OnlyAFullAdminWatchesServices(t *testing.T) {
+	all := []access.Account{{Name: "shop", Role: access.Writer}}
+	for _, tt := range []struct {
+		user access.User
+		want bool
+	}{
+		{access.User{Name: "u", Role: access.Admin}, true},
+		{access.User{Name: "u", Role: access.Admin, Keys: []string{"u/"}}, false},
+		{access.User{Name: "u", Role: access.Writer}, false},
+	} {
+		_, subscribe := tt.user.Subjects(events.NewSubjects(""), all)
+		if slices.Contains(subscribe, "shop.>") != tt.want || slices.Contains(subscribe, "dht.serve.>") != tt.want {
+			t.Errorf("%+v may subscribe to %v", tt.user, subscribe)
+		}
+	}
+}

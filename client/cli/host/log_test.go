@@ -11,6 +11,7 @@ import (
 
 	"dht/client"
 	"dht/client/dhttest"
+	"dht/client/monitor"
 	"dht/events"
 	"dht/events/eventlog"
 	"dht/nodes/nodetest/needs"
@@ -112,6 +113,37 @@ func TestLog_ReaderGetsEachEntryInOrder(t *testing.T) {
 			next = string(page.Next)
 		}
 	})
+}
+
+func TestLog_AnswerOfACommit(t *testing.T) {
+	inEachCluster(t, func(t *testing.T, cluster *dhttest.Cluster) {
+		p := plainClientOf(t, cluster.Nodes[0])
+		p.appendToLog("a")
+		others := `{"key":"n","update":"add","value":"7"}` + "\n" + `{"key":"other/","update":"log","value":""}` + "\n"
+		m, err := p.conn.Request("dht.any.commit", []byte(logLine("b")+others+logLine("c")), needs.Patience)
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		const results = `"results":[{"sum":"2"},{"sum":"7"},{"sum":"1"},{"sum":"3"}]`
+		if got := string(m.Data); !strings.Contains(got, results) || !strings.Contains(got, "audit/0000000000000003") {
+			t.Errorf("got %s, want %s and the last entry's key", got, results)
+		}
+		nodes, err := clientOf(t, cluster).Status(t.Context())
+		if got := fmt.Sprint(monitor.Logs(nodes)); err != nil || got != "[{audit/ 3} {other/ 1}]" {
+			t.Errorf("the nodes report %s, %v; want the last numbers of both logs", got, err)
+		}
+	})
+}
+
+func TestLog_RefusedAtEveryMatch(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 2, dhttest.Copies(int(events.EveryMatch)))
+	page := requestPage(plainClientOf(t, cluster.Nodes[0]).conn, "dht.any.commit", logLine("a"))
+	if page.Subcode != string(events.SubcodeNotAtomic) {
+		t.Errorf("got %v, want not-atomic; %s", page, page.Error)
+	}
 }
 
 func TestLog_Gap(t *testing.T) {

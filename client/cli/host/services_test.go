@@ -109,7 +109,19 @@ func TestServices_UnansweredRequests(t *testing.T) {
 	subscribe(t, p.conn, "dht.serve.mute.>")
 	requests := subscribe(t, p.conn, "dht.serve.billing.>")
 
+	// A request that is answered frees its place. One whose reply would be a request is dropped.
 	const maxAsksOfUser = 4096
+	_ = p.conn.PublishRequest("dht.ask.shop.billing.forged", "dht.put", nil)
+	for range maxAsksOfUser + 1 {
+		_ = p.conn.PublishRequest("dht.ask.shop.billing.x", p.inbox.Subject, nil)
+		m := nextMessage(t, requests)
+		if m.Subject != "dht.serve.billing.x" {
+			t.Fatalf("%s was relayed", m.Subject)
+		}
+		_ = m.Respond(nil)
+		nextMessage(t, p.inbox)
+	}
+
 	for range maxAsksOfUser {
 		_ = p.conn.PublishRequest("dht.ask.shop.mute.x", "_INBOX.ignored", nil)
 	}
