@@ -196,8 +196,8 @@ func (l *jobLease) extend(ctx context.Context) error {
 	return err
 }
 
-// minLeaseWrites is how often a write is attempted even if the lease has ended. The job may still be free, and the first
-// attempt may have taken the whole lease.
+// minLeaseWrites is how often a write is attempted even if the lease has expired. The job may still be free, and the
+// first attempt may have taken the whole lease.
 const minLeaseWrites = 3
 
 // retry repeats a write after transient errors, until the lease ends.

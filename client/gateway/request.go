@@ -41,9 +41,9 @@ func parseRequest(data []byte, valid ...string) (r request, err error) {
 	return r, err
 }
 
-// parseFields decodes a message into a struct. The message may have each field that valid names once, in its plain form,
-// or in its base64 form if the struct has that. As on the other subjects, a field that is null or begins with "x-" is
-// ignored, and any other field is an error. An empty message has no fields.
+// parseFields decodes a message into a struct. The message may have each field that valid names once, in its plain
+// form, or in its base64 form if the struct has that. As on the other subjects, a field that is null or begins with
+// "x-" is ignored, and any other field is an error. An empty message has no fields.
 func parseFields(data []byte, into any, valid ...string) (nullKey bool, err error) {
 	if len(data) > maxRequest {
 		return false, fmt.Errorf("%w: the request has %d bytes, and the limit is %d",

@@ -25,7 +25,7 @@ type tails struct {
 
 // tail is the last number of a log, as a watch has reported it. It is only a hint.
 type tail struct {
-	ctx context.Context // done when the watch has ended
+	ctx context.Context // done when the watch has stopped
 	end context.CancelCauseFunc
 
 	last    int64
@@ -97,8 +97,8 @@ func (ts *tails) open(g *Gateway, log []byte) (*tail, error) {
 
 var errIdleTail = fmt.Errorf("%w: the log was idle: ask again", events.ErrBusy)
 
-// makeRoom forgets the tails that have ended, and if necessary one without readers. It reports whether there is room for
-// another. mu must be held.
+// makeRoom forgets the tails that have stopped, and if necessary one without readers. It reports whether another
+// fits. mu must be held.
 func (ts *tails) makeRoom() bool {
 	for log, t := range ts.byLog {
 		if t.ctx.Err() != nil {

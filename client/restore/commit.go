@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"dht/client"
-	"dht/client/internal/transient"
 	"dht/events"
 )
 
@@ -51,17 +50,19 @@ func (p *Plan) commit(ctx context.Context) error {
 		return err
 	})
 
-	switch isConflict := errors.Is(err, events.ErrConditionFailed); {
+	switch {
 	case err == nil:
 		// History gets the writes only when their keys are released, and [Result.End] must follow that. A get waits.
 		p.client.GetMany(ctx, keysOf(p.steps))
 		return nil
 	case mayBeApplied:
 		return p.confirmCommit(ctx, values)
-	case isConflict, transient.Is(err), ctx.Err() != nil:
-		return err
+	case errors.Is(err, events.ErrTooLarge): // with its keys and conditions
+		return p.checkUnchanged(ctx)
 	}
-	return p.checkUnchanged(ctx) // it is too large after all, or a node is of release 0.15.0
+
+	// Single writes could succeed on some owners, and fail on the one that has refused the commit.
+	return err
 }
 
 // checkStillWhole looks for later transactions again, because the user may have looked at the preview for long.

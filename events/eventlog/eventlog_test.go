@@ -52,7 +52,9 @@ func TestDecode(t *testing.T) {
 		}
 	}
 
-	for _, stored := range []string{"", "sold", `{"at":5}`, `{"at":5`, "5}\nsold", "{\"at\":\"noon\"}\nsold", "{\"at\":5,\"b\":6}\n"} {
+	for _, stored := range []string{
+		"", "sold", `{"at":5}`, `{"at":5`, "5}\nsold", "{\"at\":\"noon\"}\nsold", "{\"at\":5,\"b\":6}\n",
+	} {
 		if at, got := eventlog.Decode([]byte(stored)); at != 0 || string(got) != stored {
 			t.Errorf("%q, which a put has stored: got %d and %q", stored, at, got)
 		}

@@ -75,7 +75,7 @@ type offer struct {
 type home struct {
 	prefix []byte
 	now    func() time.Time // the expiry clock
-	ctx    context.Context  // done when the home has ended
+	ctx    context.Context  // done when the home has stopped
 	end    context.CancelCauseFunc
 
 	loaded     chan struct{} // closed after the first scan
@@ -134,7 +134,7 @@ func (h *home) run(source Source) {
 			h.apply(c, false)
 		}
 	}
-	h.end(fmt.Errorf("%w: the watch of the jobs has ended: ask again", events.ErrUnreachable))
+	h.end(fmt.Errorf("%w: the watch of the jobs has stopped: ask again", events.ErrUnreachable))
 }
 
 // load scans the prefix whenever that is needed.
@@ -170,7 +170,7 @@ func (h *home) load(source Source) {
 	}
 }
 
-// awaitScan waits until a scan is needed, and begins it. It reports false if the home has ended.
+// awaitScan waits until a scan is needed, and begins it. It reports false if the home has stopped.
 func (h *home) awaitScan() bool {
 	for h.ctx.Err() == nil {
 		h.mu.Lock()
@@ -215,7 +215,7 @@ func (h *home) apply(c Change, isScanned bool) {
 	})
 }
 
-// update calls change with mu held, and then wakes whoever has something to do.
+// update calls change with mu held, and then wakes the loader or an asker if there is work for it.
 func (h *home) update(change func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -287,7 +287,7 @@ func TestIndex_KeepsTheNewerVersion(t *testing.T) {
 	x.put([]byte("a"), rank{9, events.Version{1}})
 	x.ignore([]byte("a"), events.Version{1}, false)
 	if x.first() != nil {
-		t.Error("a job is offered before the first scan has ended")
+		t.Error("a job is offered before the first scan is complete")
 	}
 
 	x.endScan()

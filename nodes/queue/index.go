@@ -37,8 +37,8 @@ const (
 
 // index holds the first jobs of a prefix, in order. It is not safe for concurrent use.
 //
-// A scan of the prefix fills it, and a watch keeps it up to date. It may have jobs that are gone, which whoever claims
-// one finds out. But it lacks none before complete, unless the watch has lost changes.
+// A scan of the prefix fills it, and a watch keeps it up to date. It may have jobs that are gone, which a claim
+// finds out. But it lacks none before complete, unless the watch has lost changes.
 type index struct {
 	byKey map[string]*entry
 	order entryHeap

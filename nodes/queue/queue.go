@@ -135,7 +135,7 @@ func (s *Server) endIdlest() bool {
 	return idlest != nil
 }
 
-// endWhenIdle ends h after homeLasts without a question. It forgets h when that has ended for any reason.
+// endWhenIdle ends h after homeLasts without a question. It forgets h when that has stopped for any reason.
 func (s *Server) endWhenIdle(h *usedHome) {
 	for ended := false; !ended; {
 		await(h.ctx, nil, homeLasts/10)

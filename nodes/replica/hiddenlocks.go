@@ -9,9 +9,9 @@ import (
 	"dht/nodes/placement"
 )
 
-// A put or delete at one copy normally ignores the key's earlier owners, because it replaces whatever they have. After a
-// change from several copies, they may have the lock of a staged transaction, which has been acknowledged although no
-// record says that it has committed. The put would hide that lock, and the transaction's other keys would be rolled
+// A put or delete at one copy normally ignores the key's earlier owners, because it replaces whatever they have. After
+// a change from several copies, they may have the lock of a staged transaction, which has been acknowledged although
+// no record says that it has committed. The put would hide that lock, and the transaction's other keys would be rolled
 // back. So until the keys have moved, such a write first waits for a get, which resolves any lock; see [waiters].
 
 // lockSearch is the state of that get for one key.

@@ -47,7 +47,7 @@ func linkUnits(t *Txn, v *View, entries map[string]*entry) {
 	}
 }
 
-// root returns the entry that stands for all that are linked with e.
+// root returns the entry that represents all that are linked with e.
 func (e *entry) root() *entry {
 	for e.link != nil && e.link != e {
 		e.link = e.link.link

@@ -75,7 +75,8 @@ func TestServices_Ask(t *testing.T) {
 	replies := subscribe(t, alice, alice.NewInbox())
 	forged := nats.Header{"Dht-User": {"admin"}, "dht-user": {"admin"}, "Nats-Msg-Id": {"1"}, "Trace": {"t"}}
 	for _, inbox := range []string{"_INBOX.reader.x", "reader.x", "dht.put", replies.Subject} {
-		_ = alice.PublishMsg(&nats.Msg{Subject: "dht.ask.alice.writer.a.b", Reply: inbox, Header: forged, Data: []byte(inbox)})
+		m := nats.Msg{Subject: "dht.ask.alice.writer.a.b", Reply: inbox, Header: forged, Data: []byte(inbox)}
+		_ = alice.PublishMsg(&m)
 	}
 
 	m := nextMessage(t, requests)

@@ -43,7 +43,8 @@ func requestJob(conn *nats.Conn, subject, request string) (j takenJob) {
 // take waits for a job of mail/, and fails the test without one.
 func (p plainClient) take(lease time.Duration) takenJob {
 	p.t.Helper()
-	j := requestJob(p.conn, "dht.any.take", fmt.Sprintf(`{"prefix":"mail/","lease":%d,"wait":30000}`, lease.Milliseconds()))
+	request := fmt.Sprintf(`{"prefix":"mail/","lease":%d,"wait":30000}`, lease.Milliseconds())
+	j := requestJob(p.conn, "dht.any.take", request)
 	if j.Status != "found" {
 		p.t.Fatalf("got %+v, want a job", j)
 	}

@@ -132,7 +132,8 @@ func TestRemote(t *testing.T) {
 
 			r, begun = begin(t, n)
 			wanted := append(longKeys(500), []byte("a"), []byte("b"))
-			if got, err := readPast(t, r, begun, wanted, func() {}); got != len(wanted) || fmt.Sprint(err) != fmt.Sprint(failure) {
+			got, err := readPast(t, r, begun, wanted, func() {})
+			if got != len(wanted) || fmt.Sprint(err) != fmt.Sprint(failure) {
 				t.Errorf("the past has %d keys, and ends with %v; want %d and %v", got, err, len(wanted), failure)
 			}
 			if len(n.jobs) > 0 {

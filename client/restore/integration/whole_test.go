@@ -64,7 +64,8 @@ func (f *fixture) setUp(keys string) {
 	f.checkpoint()
 }
 
-// awaitRelease waits until history has the writes of the commits so far, whose replies precede the release of their keys.
+// awaitRelease waits until history has the writes of the commits so far, whose replies precede the release of
+// their keys.
 func (f *fixture) awaitRelease() {
 	f.dump("")
 	f.checkpoint()

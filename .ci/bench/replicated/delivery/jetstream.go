@@ -11,8 +11,8 @@ import (
 	"github.com/nats-io/nats.go/jetstream"
 )
 
-// jetStream has a work queue, a stream for the log, and a bucket, each with three replicas. Unlike dht, it cannot change
-// the bucket and a stream atomically.
+// jetStream has a work queue, a stream for the log, and a bucket, each with three replicas. Unlike dht, it cannot
+// change the bucket and a stream atomically.
 type jetStream struct {
 	file string // of the dht cluster whose certificate the servers use
 	port int    // of the first server
