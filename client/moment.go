@@ -118,24 +118,25 @@ func (h ownHistory) Touched(ctx context.Context, since time.Time, visit func(key
 
 func (h ownHistory) Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		// read returns the keys that are uncertain, unless it is the last attempt.
-		read := func(keys [][]byte, isLast bool) [][]byte {
-			for item, err := range h.client.stateAt(ctx, at, replay.Selection{Keys: keys, LikeGet: true}, nil) {
-				if uncertain, ok := errors.AsType[*UncertainError](err); ok && !isLast {
-					return uncertain.Keys
+		// read reports whether the state is uncertain, unless it is the last attempt. Nothing has been yielded then.
+		read := func(isLast bool) (mustRepeat bool) {
+			selection := replay.Selection{Keys: keys, LikeGet: true, Whole: true}
+			for item, err := range h.client.stateAt(ctx, at, selection, nil) {
+				if errors.As(err, new(*UncertainError)) && !isLast {
+					return true
 				}
 				r := events.Record{Key: item.Key, Value: item.Value, Version: item.Version, Expires: item.Expires}
 				if !yield(r, err) {
 					break
 				}
 			}
-			return nil
+			return false
 		}
 
 		// If a node has died amid a transaction, the others record its outcome within two seconds.
-		if uncertain := read(keys, false); len(uncertain) > 0 {
+		if read(false) {
 			_ = sleep.For(ctx, history.Window/2) // the next read reports the error
-			read(uncertain, true)
+			read(true)
 		}
 	}
 }

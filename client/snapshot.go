@@ -162,11 +162,7 @@ func (s *snapshot) yieldPast() bool {
 			break
 		}
 
-		id := xxh3.Hash128(record.Key)
-		if s.touched[id] == nil { // it comes again, because another node has taken over
-			continue
-		}
-		delete(s.touched, id)
+		delete(s.touched, xxh3.Hash128(record.Key))
 
 		item := itemOf(record)
 		if m, _ := s.client.cachedMap(); m != nil {

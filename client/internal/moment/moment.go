@@ -29,7 +29,8 @@ type History interface {
 	// looked. visit may get a key several times, and must not retain it.
 	Touched(ctx context.Context, since time.Time, visit func(key []byte)) (time.Time, error)
 
-	// Past yields the values that keys had at a time. It may yield a key twice. An error ends the sequence.
+	// Past yields the values that keys had at a time, in key order. An error ends the sequence. Two calls may differ in
+	// whether they include a transaction of that very time.
 	Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error]
 }
 

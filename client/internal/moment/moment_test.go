@@ -18,7 +18,8 @@ import (
 // script is a history in which the listed keys are touched, and each key has a long value.
 type script struct {
 	touched []string
-	failure error // of Touched and Past
+	failure error                     // of Touched and Past
+	past    map[string]events.Version // if not nil, the only keys that existed
 }
 
 func valueOf(key []byte) []byte { return bytes.Repeat(key[:1], 700_000/len(key)) }
@@ -42,7 +43,9 @@ func (s script) Past(_ context.Context, at time.Time, keys [][]byte) iter.Seq2[e
 			keys = [][]byte{[]byte("any key")}
 		}
 		for _, key := range keys {
-			if !yield(events.Record{Key: key, Value: valueOf(key), Expires: at.UnixMilli()}, nil) {
+			version, exists := s.past[string(key)]
+			r := events.Record{Key: key, Value: valueOf(key), Version: version, Expires: at.UnixMilli()}
+			if (exists || s.past == nil) && !yield(r, nil) {
 				return
 			}
 		}
@@ -150,10 +153,9 @@ func TestRemote_OutlastsANode(t *testing.T) {
 		r, begun := begin(t, first, second)
 		_, now, _ := touched(t, r, begun)
 
-		// The second node repeats the first key.
 		got, err := readPast(t, r, now, bytes.Fields([]byte("a b c")), func() { first.isDown = true })
-		if got != 4 || err != nil {
-			t.Errorf("got %d records and %v, want 4", got, err)
+		if got != 3 || err != nil {
+			t.Errorf("got %d records and %v, want 3", got, err)
 		}
 		second.isDown = true
 		if _, _, err := touched(t, r, now); !errors.Is(err, events.ErrOwnerOffline) {
@@ -165,6 +167,27 @@ func TestRemote_OutlastsANode(t *testing.T) {
 			t.Errorf("a start without a node: got %v, want ErrOwnerOffline", err)
 		}
 	})
+}
+
+// The first node fails after it has sent a. The second has decided otherwise about a transaction on that key.
+func TestRemote_CombinesNoTwoStates(t *testing.T) {
+	before := map[string]events.Version{"a": {1}, "b": {1}, "c": {1}}
+	for name, after := range map[string]map[string]events.Version{
+		"a is changed":     {"a": {2}, "b": {2}, "c": {1}},
+		"a is deleted":     {"b": {1}, "c": {1}},
+		"all are deleted":  {},
+		"a key is created": {"0": {2}, "a": {1}, "b": {2}, "c": {1}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			first := newNode(t, script{past: before})
+			r, begun := begin(t, first, newNode(t, script{past: after}))
+
+			got, err := readPast(t, r, begun, bytes.Fields([]byte("0 a b c")), func() { first.isDown = true })
+			if got != 1 || !errors.Is(err, events.ErrOwnerOffline) {
+				t.Errorf("%s: got %d records and %v, want 1 and the failure of the first node", name, got, err)
+			}
+		})
+	}
 }
 
 // Jobs that run at the same time keep apart, and one without keys reads none.

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/zeebo/xxh3"
+
 	"dht/client/internal/past"
 	"dht/events"
 	"dht/events/util/backoff"
@@ -71,19 +73,42 @@ func (r *Remote) Begin(ctx context.Context) (time.Time, error) {
 var errNoNode = fmt.Errorf("%w: no node is up: see dht status", events.ErrOwnerOffline)
 
 // Touched implements [History].
-func (r *Remote) Touched(ctx context.Context, since time.Time, visit func(key []byte)) (time.Time, error) {
-	end, err := r.runOnAny(ctx, request{Step: stepTouched, Time: since.UnixMilli()}, nil, func(e element) bool {
-		visit(e.Key)
-		return true
+func (r *Remote) Touched(ctx context.Context, since time.Time, visit func(key []byte)) (now time.Time, err error) {
+	err = r.runOnAny(func(h holder) error {
+		q := request{Step: stepTouched, Time: since.UnixMilli(), Ticket: h.ticket}
+		end, err := r.runJob(ctx, h.send, q, nil, func(e element) bool {
+			visit(e.Key)
+			return true
+		})
+		now = time.UnixMilli(end.Time)
+		return err
 	})
-	return time.UnixMilli(end.Time), err
+	return now, err
 }
 
-// Past implements [History].
+// Past implements [History]. A node that takes over may compute another state than the one that has failed. So its
+// result counts only if it begins with the records that have been yielded.
 func (r *Remote) Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq2[events.Record, error] {
 	return func(yield func(events.Record, error) bool) {
-		_, err := r.runOnAny(ctx, request{Step: stepPast, Time: at.UnixMilli()}, keys, func(e element) bool {
-			return yield(events.Record{Key: e.Key, Value: e.Value, Version: e.Version, Expires: e.Expires}, nil)
+		var yielded digest
+		err := r.runOnAny(func(h holder) error {
+			var received digest
+			q := request{Step: stepPast, Time: at.UnixMilli(), Ticket: h.ticket}
+			_, err := r.runJob(ctx, h.send, q, keys, func(e element) bool {
+				isNew := received == yielded
+				received.add(e)
+				if !isNew {
+					return received.count <= yielded.count
+				}
+
+				yielded = received
+				return yield(events.Record{Key: e.Key, Value: e.Value, Version: e.Version, Expires: e.Expires}, nil)
+			})
+
+			if err == nil && received != yielded {
+				return errOtherState
+			}
+			return err
 		})
 		if err != nil {
 			yield(events.Record{}, err)
@@ -91,18 +116,30 @@ func (r *Remote) Past(ctx context.Context, at time.Time, keys [][]byte) iter.Seq
 	}
 }
 
-// runOnAny is like runJob on the first node that has a ticket. If that fails, the next one starts the job anew.
-func (r *Remote) runOnAny(ctx context.Context, q request, keys [][]byte, visit func(element) bool) (element, error) {
+var errOtherState = fmt.Errorf("%w: the node that has taken over has found other values", events.ErrUnknown)
+
+// digest identifies a sequence of records.
+type digest struct {
+	count int
+	hash  uint64
+}
+
+func (d *digest) add(e element) {
+	d.count++
+	d.hash = xxh3.HashSeed(fmt.Append(nil, e.Version, e.Expires), xxh3.HashSeed(e.Key, d.hash))
+}
+
+// runOnAny calls run for the first node that has a ticket. If that fails, it goes on with the next one.
+func (r *Remote) runOnAny(run func(holder) error) error {
 	var first error
 	for ; len(r.holders) > 0; r.holders = r.holders[1:] {
-		q.Ticket = r.holders[0].ticket
-		end, err := r.runJob(ctx, r.holders[0].send, q, keys, visit)
+		err := run(r.holders[0])
 		if err == nil {
-			return end, nil
+			return nil
 		}
 		first = cmp.Or(first, err)
 	}
-	return element{}, cmp.Or(first, errNoNode)
+	return cmp.Or(first, errNoNode)
 }
 
 // runJob has a node execute q. It calls visit for each element until that returns false, and returns the last one.
