@@ -268,6 +268,30 @@ func TestOneCopy_PutHidesMovingPrimary(t *testing.T) {
 	})
 }
 
+// The new owner of a locked key lacks the intent, and so grants a hold. If that failed the release, the release would
+// count as done, and the key would be rolled back once the primary is free.
+func TestOneCopy_HoldSparesTheReleaseOfAMovingKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newSoleLedger(t)
+		_ = l.commit(l.changes(), decidedAfter)
+		primary, _ := l.Nodes["linux"].Store.Get([]byte("l1"))
+		primary.Key = []byte("l1")
+		l.Change(nodetest.Swapped(2))
+		l.start()
+
+		hold := paxos.HoldKey([]byte("m1"))
+		hold.Priority = l.Nodes["linux"].Clock.Next()
+		l.ask("linux", events.OpUpdate, hold)()
+
+		finished := make(chan error, 1)
+		l.engines["mac"].Proposer.Finish(primary, func(err error) { finished <- err })
+		err := <-finished
+		if got, _ := l.Nodes["linux"].Store.Get([]byte("m1")); err != nil || string(got.Value) != "new" {
+			t.Errorf("the release ends with %v, and the new owner has %q; want nil and new", err, got.Value)
+		}
+	})
+}
+
 // A write that has waited is executed once, however often its queue is checked while the disk is busy.
 func TestOneCopy_WaitingWriteRunsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
