@@ -15,6 +15,10 @@ import (
 // maxLogPage leaves room for the reader's last entry among the gets of one message.
 const maxLogPage = 250
 
+// releaseLag is how long a read waits after the watch has reported new entries. This node's copies are often still
+// locked at that moment, and each get would then need a round at its key's coordinator.
+const releaseLag = time.Millisecond
+
 // position is a request on dht.any.read, and what a reply returns as the next one.
 type position struct {
 	Prefix   string `json:"prefix,omitempty"`
@@ -112,6 +116,7 @@ func (g *Gateway) awaitPage(p position, maxBytes int) (logPage, error) {
 		return logPage{}, err
 	}
 	if hint > p.after() {
+		time.Sleep(releaseLag)
 		if page, err := r.page(p, hint); err != nil || len(page.Entries) > 0 {
 			return page, err
 		}
