@@ -221,6 +221,48 @@ func TestHome_RecoversFromALoss(t *testing.T) {
 	})
 }
 
+func TestHome_WakesForAnEarlierJob(t *testing.T) {
+	withHome(t, func(f *fixture) { f.write("later", dueIn(4*time.Second)) }, func(f *fixture) {
+		synctest.Wait()
+		f.write("sooner", dueIn(time.Second))
+		f.want("sooner", time.Second)
+	})
+}
+
+// pausedScan is a source whose scans wait for a signal after they have read the keys.
+type pausedScan struct {
+	*fixture
+	resume chan struct{}
+}
+
+func (p pausedScan) Scan(ctx context.Context, prefix []byte) iter.Seq2[Change, error] {
+	keys := p.fixture.Scan(ctx, prefix)
+	<-p.resume
+	return keys
+}
+
+// A scan does not make up for changes that are lost while it runs.
+func TestHome_LossDuringAScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{T: t, clock: events.NewClock(time.Now), changes: make(chan watched), keys: map[string]Change{}}
+		f.home = newHome(t.Context(), []byte("q/"), time.Now)
+		source := pausedScan{f, make(chan struct{})}
+		var running sync.WaitGroup
+		running.Go(func() { f.run(source) })
+		defer running.Wait()
+		defer f.end(nil)
+
+		synctest.Wait()
+		f.isDeaf = true
+		f.write("missed", `{"due":0}`)
+		f.changes <- watched{err: ErrLost}
+		synctest.Wait()
+		close(source.resume)
+
+		f.want("missed", 0)
+	})
+}
+
 // A backlog of several windows comes in order, although jobs are added and leased meanwhile. The index stays small, and
 // the scans cost each job a constant.
 func TestHome_WorksOffABacklog(t *testing.T) {
@@ -275,6 +317,29 @@ func TestIndex_WindowGrowsWithTheBacklog(t *testing.T) {
 	x.beginScan()
 	if x.window != 100*minWindow {
 		t.Errorf("the window has %d jobs, want %d", x.window, 100*minWindow)
+	}
+}
+
+// Jobs that arrive after a scan can overfill the window too. The index must then not offer a job that follows one
+// which it has dropped.
+func TestIndex_TrimsBetweenScans(t *testing.T) {
+	x := newIndex()
+	x.beginScan()
+	x.endScan()
+	x.window = 8
+	for due := int64(16); due > 0; due-- {
+		x.put(fmt.Append(nil, due), rank{due, events.Version{1}})
+	}
+	x.postpone(x.first(), 100)
+	x.remove([]byte("5"))
+
+	var offered []string
+	for e := x.first(); e != nil; e = x.first() {
+		offered = append(offered, e.key)
+		x.remove([]byte(e.key))
+	}
+	if got := fmt.Sprint(offered); got != "[2 3 4 6 7 8]" || !x.needsScan() {
+		t.Errorf("got %s, and a scan is needed = %v; want the rest of the window, and a scan", got, x.needsScan())
 	}
 }
 
