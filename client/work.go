@@ -33,7 +33,7 @@ type WorkOptions struct {
 	// Lease is how soon the job of a worker that has died is due again. Zero selects [DefaultLease].
 	Lease time.Duration
 	// Tries is how often a job is tried before it is parked: its field "due" then becomes "failed", with the time. To
-	// enqueue it again, store it anew. Zero selects [DefaultTries].
+	// enqueue it again, store it with "due" and without "tries". Zero selects [DefaultTries].
 	Tries int
 	// OnError, if not nil, is called with each failure after which Work goes on. That of a job is a [*JobError].
 	OnError func(error)
@@ -87,7 +87,7 @@ func (c *Client) Work(ctx context.Context, prefix []byte, o WorkOptions,
 			}
 		case ctx.Err() != nil:
 			return nil
-		case c.isTransient(err), errors.Is(err, events.ErrTooLarge): // one large job must not stop the queue
+		case c.isOutage(err), errors.Is(err, events.ErrTooLarge): // one large job must not stop the queue
 			o.OnError(fmt.Errorf("take a job: %w", err))
 			_ = sleep.For(ctx, retryPause(failures)) // Take notices the end
 			failures++
@@ -95,6 +95,11 @@ func (c *Client) Work(ctx context.Context, prefix []byte, o WorkOptions,
 			return fmt.Errorf("take a job: %w", err)
 		}
 	}
+}
+
+// isOutage reports whether a worker should wait for err to pass. Unlike most callers, it outlasts a full disk.
+func (c *Client) isOutage(err error) bool {
+	return c.isTransient(err) || errors.Is(err, events.ErrReadOnly)
 }
 
 // retryPause returns the pause after a request has failed n times before.
@@ -106,7 +111,7 @@ func (c *Client) try(ctx context.Context, j Job, o WorkOptions,
 	l := newJobLease(c, j, o.Lease)
 
 	// A job that kills its workers fails no try, so it is parked before it can kill another.
-	err := errors.New("no worker has finished it within its tries")
+	err := errors.New(`it has no tries left: to enqueue it again, store it without "tries"`)
 	if j.Tries <= int64(o.Tries) {
 		var entries []Entry
 		l.keepDuring(ctx, func(ctx context.Context) { entries, err = handle(ctx, j) })
@@ -200,12 +205,12 @@ func (l *jobLease) extend(ctx context.Context) error {
 // first attempt may have taken the whole lease.
 const minLeaseWrites = 3
 
-// retry repeats a write after transient errors, until the lease ends.
+// retry repeats a write during an outage, until the lease ends.
 func (l *jobLease) retry(ctx context.Context, write func() error) error {
 	for failures := 0; ; failures++ {
 		err := write()
 		isOver := time.Now().After(l.ends) && failures+1 >= minLeaseWrites
-		if !l.client.isTransient(err) || isOver || sleep.For(ctx, retryPause(failures)) != nil {
+		if !l.client.isOutage(err) || isOver || sleep.For(ctx, retryPause(failures)) != nil {
 			return err
 		}
 	}
@@ -272,9 +277,7 @@ func (l *jobLease) finish(ctx context.Context, entries []Entry) error {
 		if err := l.settle(ctx); err != nil {
 			return err
 		}
-		entries[0].request.If = events.IfVersion
-		entries[0].request.Before = l.version
-		err := l.client.Commit(ctx, entries...)
+		err := l.commit(ctx, entries)
 		mayBeApplied = mayBeApplied || errors.Is(err, events.ErrUnknown)
 		return err
 	})
@@ -289,4 +292,21 @@ func (l *jobLease) finish(ctx context.Context, entries []Entry) error {
 		return nil
 	}
 	return ErrLeaseLost
+}
+
+// commit applies entries if the first, which is the job's, finds the worker's version.
+func (l *jobLease) commit(ctx context.Context, entries []Entry) error {
+	own := &entries[0].request
+	own.If = events.IfVersion
+	own.Before = l.version
+	if len(entries) > 1 || own.Update != events.UpdateDelete {
+		return l.client.Commit(ctx, entries...)
+	}
+
+	// A commit would wait three times as long for a node that has been cut off.
+	_, err := l.client.Delete(ctx, l.key, IfVersion(l.version))
+	if errors.Is(err, events.ErrConditionFailed) || errors.Is(err, events.ErrNotFound) {
+		return &ConditionError{Key: l.key}
+	}
+	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -38,8 +39,7 @@ func (c *cluster) clientThatLoses(n int64, op events.Op, text string) (cl *clien
 	loses := func(sentOp events.Op, sent []byte) bool {
 		return sentOp == op && bytes.Contains(sent, []byte(text)) && seen.Add(1) == n
 	}
-	cl = client.New(lossy{client.TransportOf(c.client()), loses}, client.Options{Route: client.RouteAddressed})
-	c.t.Cleanup(func() { _ = cl.Close() })
+	cl = newClient(c.t, lossy{client.TransportOf(c.client()), loses}, client.Options{Route: client.RouteAddressed})
 	return cl, func() bool { return seen.Load() >= n }
 }
 
@@ -79,6 +79,51 @@ func TestWork_ReplyIsLost(t *testing.T) {
 			t.Errorf("without the reply %s: try %d, %s effects in all, and %d failures; want try %d, and %d effects",
 				tt.name, got, effects, len(failures), tt.tries, i+1)
 		}
+	}
+}
+
+// fullDisk is a transport on which the first take and the first delete are refused for a full disk.
+type fullDisk struct {
+	client.Transport
+	hasRefused *sync.Map // by op
+}
+
+func (f fullDisk) Ask(ctx context.Context, to string, m client.Message, take func([]byte) bool) (int, error) {
+	if m.Op == events.OpTake || m.Op == events.OpUpdate {
+		if _, hasRefused := f.hasRefused.LoadOrStore(m.Op, true); !hasRefused {
+			return 0, events.ErrReadOnly
+		}
+	}
+	return f.Transport.Ask(ctx, to, m, take)
+}
+
+// The handler returns no entries, so the job is finished by a plain delete. It stores the second job anew.
+func TestWork_OutlastsAFullDisk(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, example(1, 1))
+	observer := c.client()
+	c.put(observer, "mail/1", `{"due":0}`)
+	c.put(observer, "mail/2", `{"due":0}`)
+
+	bus := fullDisk{client.TransportOf(c.client()), new(sync.Map)}
+	cl := newClient(t, bus, client.Options{Route: client.RouteAddressed})
+	handle := func(ctx context.Context, j client.Job) ([]client.Entry, error) {
+		if string(j.Key) != "mail/2" {
+			return nil, nil
+		}
+		_, err := observer.Put(ctx, j.Key, []byte("withdrawn"))
+		return nil, err
+	}
+	failures, stop := startWorker(t, cl, client.WorkOptions{}, handle)
+	failure := receive(t, failures)
+	stop()
+
+	_, err := observer.Get(t.Context(), []byte("mail/1"))
+	if !errors.Is(err, events.ErrNotFound) {
+		t.Errorf("the first job: got %v, want ErrNotFound", err)
+	}
+	if got := c.get(observer, "mail/2"); !errors.Is(failure, client.ErrLeaseLost) || got != "withdrawn" {
+		t.Errorf("the second job: got %v and %s, want ErrLeaseLost, and no delete", failure, got)
 	}
 }
 

@@ -203,5 +203,5 @@ func (r logReader) settle(a *events.Answer, n int64) (found bool, err error) {
 }
 
 func (r logReader) explain(err error) error {
-	return eventlog.Explain(err, r.log, r.gateway.options.Delegator.Coordinator.Node.Map().Copies())
+	return r.gateway.options.Delegator.Transactions.ExplainLog(err, r.log)
 }

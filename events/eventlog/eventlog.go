@@ -6,7 +6,6 @@ package eventlog
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"hash/crc64"
 	"strconv"
@@ -45,15 +44,6 @@ func Last(log []byte, counter *events.Answer) (int64, error) {
 		return 0, fmt.Errorf("%w: %q has a value that is not the counter of a log", events.ErrNotNumber, log)
 	}
 	return n, nil
-}
-
-// Explain adds advice to the error of a request for a log, in a cluster with so many copies.
-func Explain(err error, log []byte, copies events.Copies) error {
-	if copies != 1 || !errors.Is(err, events.ErrOwnerOffline) {
-		return err
-	}
-	return fmt.Errorf("%w; at one copy, a log needs every node that may own one of its keys: "+
-		"to keep it on one node, give that the rule prefix %q", err, log)
 }
 
 // The stored value of an entry is a line with its time, followed by the application's value. An undo or a restore can

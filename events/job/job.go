@@ -40,6 +40,7 @@ func Parse(value []byte) (h Head, isJob bool) {
 		return Head{}, false
 	}
 
+	hasFailed := false
 	for in.PeekKind() == '"' {
 		quoted, err := in.ReadValue()
 		if err != nil {
@@ -60,8 +61,9 @@ func Parse(value []byte) (h Head, isJob bool) {
 			h.Due = parseNumber(raw)
 			h.dueName = nameAt
 			h.dueAt = at
-		case name == "failed" && kind == '0':
+		case name == "failed":
 			h.failed = span{nameAt.start, at.end}
+			hasFailed = kind == '0'
 		case name == "tries" && (kind == '0' || kind == 'n'):
 			h.Tries = parseNumber(raw)
 			h.triesAt = at
@@ -74,7 +76,7 @@ func Parse(value []byte) (h Head, isJob bool) {
 		return Head{}, false
 	}
 	if h.dueAt.end == 0 {
-		return Head{IsParked: h.failed.end != 0 && h.triesAt.end != 0}, false
+		return Head{IsParked: hasFailed && h.triesAt.end != 0}, false
 	}
 	return h, true
 }

@@ -72,6 +72,7 @@ func TestPark(t *testing.T) {
 	for value, want := range map[string]string{
 		`{"failed":3 , "due":0,"tries":3}`:      `{ "failed":7,"tries":3}`,
 		`{"due":0,"tries":3, "failed":3}`:       `{"failed":7,"tries":3}`,
+		`{"due":0,"tries":3,"failed":"no"}`:     `{"failed":7,"tries":3}`,
 		`{"due":0,"tries":3}raw`:                `{"failed":7,"tries":3}raw`,
 		`{ "tries":3, "d\u0075e" : 1.5 ,"a":1}`: `{ "tries":3, "failed":7 ,"a":1}`,
 	} {

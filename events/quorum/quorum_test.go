@@ -627,3 +627,12 @@ func TestUnansweredWrite_Advice(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusal_NamesANodeOnce(t *testing.T) {
+	inner := quorum.Refusal(events.Answer{Node: "a", Code: events.ErrBusy, Error: "busy: wait"})
+	for node, want := range map[string]string{"a": "busy: a reports: wait", "b": "busy: b reports: a reports: wait"} {
+		if got := quorum.Refusal(events.Answer{Node: node, Code: events.ErrBusy, Error: inner.Error()}); got.Error() != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}

@@ -1,12 +1,14 @@
 package txn
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
 
 	"dht/events"
 	"dht/events/eventlog"
+	"dht/nodes/placement"
 )
 
 // This file has the entries of a commit that append to a log; see package eventlog. Such commits share the log's
@@ -71,5 +73,19 @@ func (m *Manager) Explain(c *Commit, err error) error {
 	if i < 0 {
 		return err
 	}
-	return eventlog.Explain(err, c.entries[i].Key, m.node.Map().Copies())
+	return m.ExplainLog(err, c.entries[i].Key)
+}
+
+// ExplainLog adds advice to the error of a request for a log, if that is spread over several nodes at one copy.
+func (m *Manager) ExplainLog(err error, log []byte) error {
+	cluster := m.node.Map()
+	if cluster.Copies() != 1 || !errors.Is(err, events.ErrOwnerOffline) {
+		return err
+	}
+	if needed := cluster.Needs(log, []*placement.Map{}).Blocking(cluster.Names(nil)); len(needed) == 1 {
+		return err
+	}
+
+	return fmt.Errorf("%w; at one copy, a log needs every node that may own one of its keys: once all are up, "+
+		"use dht apply to give one node the rule prefix %q, or a prefix that all your logs share", err, log)
 }

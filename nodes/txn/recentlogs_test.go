@@ -2,6 +2,7 @@ package txn
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,6 +35,18 @@ func TestLogs_AreLimitedAndExpire(t *testing.T) {
 		f.Advance(2 * time.Minute)
 		if got := fmt.Sprint(f.Logs()); got != "[{log0/ 2}]" {
 			t.Errorf("got %s, want only the log with a recent entry", got)
+		}
+	})
+}
+
+// The rule of linux claims all keys of the first log.
+func TestExplainLog(t *testing.T) {
+	inCluster(t, "logs", 1, func(t *testing.T, f *fixture) {
+		for log, wantAdvice := range map[string]bool{"log/": false, "": true} {
+			err := f.ExplainLog(events.ErrOwnerOffline, []byte(log))
+			if strings.Contains(err.Error(), "dht apply") != wantAdvice {
+				t.Errorf("%q: got %v, want advice = %v", log, err, wantAdvice)
+			}
 		}
 	})
 }

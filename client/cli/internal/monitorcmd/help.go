@@ -114,11 +114,12 @@ and DHT_TRIES, which is 1 for the first try.
 
 If CMD succeeds, the job is deleted. Otherwise it is due again after a second,
 and after twice as long each time. After the last try it is parked: "failed"
-replaces "due" in its value. To enqueue it again, put it anew.
+replaces "due". To enqueue it again, put it with "due" and without "tries".
 
 CMD may take any time. If the worker dies or is cut off, the job is due again
-after --lease, and CMD is stopped. So CMD can run more than once for a job. On
-a signal, the worker lets CMD finish.
+after --lease. So CMD can run more than once for a job. Its process group is
+then stopped; use "timeout --foreground", because plain timeout leaves that.
+On a signal, the worker lets CMD finish.
 
 Without --exec, the command counts the jobs.`
 

@@ -5,6 +5,7 @@ import (
 	"encoding/json/v2"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -65,9 +66,6 @@ func Log(a *app.App) *cobra.Command {
 	_ = cmd.RegisterFlagCompletionFunc("position", a.CompleteKey)
 	flags.StringVar(&f.add, "add", "", "append `VALUE` to the log")
 	flags.DurationVar(&f.ttl, "ttl", 0, "expire the added entry after this time, such as 24h or 7d")
-	for _, reading := range []string{"after", "follow", "exec", "position", "for"} {
-		cmd.MarkFlagsMutuallyExclusive("add", reading)
-	}
 	return cmd
 }
 
@@ -75,6 +73,8 @@ func Log(a *app.App) *cobra.Command {
 func (f *logFlags) check(a *app.App, cmd *cobra.Command, name string) error {
 	given := cmd.Flags().Changed
 	switch {
+	case given("add") && slices.ContainsFunc([]string{"after", "follow", "exec", "position", "for"}, given):
+		return app.Usagef("--add appends an entry, and takes no flag for reading")
 	case given("ttl") && (!given("add") || f.ttl <= 0):
 		return app.Usagef("--ttl needs --add, and a positive time")
 	case given("for") && !f.follow:
@@ -139,11 +139,18 @@ func (f *logFlags) read(ctx context.Context, a *app.App, from client.Position) e
 		}
 
 		// A signal lets the entry finish, so that it is not handled again.
-		ctx := context.WithoutCancel(ctx)
-		if err := f.handle(ctx, a, &e); err != nil {
+		finishing := context.WithoutCancel(ctx)
+		if err := f.handle(finishing, a, &e); err != nil {
 			return err
 		}
-		if err := stored.save(ctx, e.Next); err != nil {
+
+		// A follower outlasts an outage here too.
+		err = stored.save(finishing, e.Next)
+		for f.follow && isOutage(err) && ctx.Err() == nil {
+			a.Cautionf("store the position after entry %d: %s", e.Number, term.Visible(err.Error()))
+			err = stored.save(finishing, e.Next)
+		}
+		if err != nil {
 			return fmt.Errorf("store the position after entry %d: %w", e.Number, err)
 		}
 	}
@@ -197,6 +204,8 @@ type storedPosition struct {
 	client  *client.Client
 	key     []byte
 	version events.Version // zero while the key is absent
+
+	mayBeStored bool // a write since that version has had an unknown outcome
 }
 
 // load returns the stored position, or else first.
@@ -233,10 +242,10 @@ func (s *storedPosition) save(ctx context.Context, p client.Position) error {
 
 	const patience = 30 * time.Second
 	const pause = 250 * time.Millisecond
-	mayBeStored := false
 	for deadline := time.Now().Add(patience); ; time.Sleep(pause) {
 		r, err := s.client.Put(ctx, s.key, value, condition)
-		if mayBeStored && errors.Is(err, events.ErrConditionFailed) {
+		s.mayBeStored = s.mayBeStored || errors.Is(err, events.ErrUnknown)
+		if s.mayBeStored && errors.Is(err, events.ErrConditionFailed) {
 			if r, err = s.client.Get(ctx, s.key); err == nil && string(r.Value) != string(value) {
 				err = events.ErrConditionFailed
 			}
@@ -245,13 +254,16 @@ func (s *storedPosition) save(ctx context.Context, p client.Position) error {
 		switch {
 		case err == nil:
 			s.version = r.Version
+			s.mayBeStored = false
 			return nil
 		case errors.Is(err, events.ErrConditionFailed):
 			return fmt.Errorf("%w: another reader has changed %s: give each its own key", events.ErrConditionFailed,
 				term.Legible(s.key))
-		case !transient.Is(err) || time.Now().After(deadline):
+		case !isOutage(err) || time.Now().After(deadline):
 			return err
 		}
-		mayBeStored = mayBeStored || errors.Is(err, events.ErrUnknown)
 	}
 }
+
+// isOutage reports whether err may pass by itself, or once an operator has freed a disk.
+func isOutage(err error) bool { return transient.Is(err) || errors.Is(err, events.ErrReadOnly) }

@@ -32,12 +32,13 @@ func Shell(ctx context.Context, command string) *exec.Cmd {
 	return cmd
 }
 
-// RunTethered runs a command of [Shell]. If this process dies meanwhile, the command's whole group gets SIGTERM. The
-// system would at most end the shell, and not the programs that it has started.
+// RunTethered runs a command of [Shell]. If this process dies meanwhile, the command's whole group gets SIGTERM, and
+// a second later SIGKILL. The system would at most end the shell, and not the programs that it has started.
 func RunTethered(cmd *exec.Cmd) error {
 	// The guard reads the group's ID, and then a line that releases it. Without that line, its input has been closed by
 	// this process's death.
-	guard := exec.Command("sh", "-c", `read group && { read released || kill -TERM -$group; }`)
+	const script = `read group && ! read released && kill -TERM -$group && sleep 1 && kill -KILL -$group`
+	guard := exec.Command("sh", "-c", script)
 	Detach(guard)
 	tether, err := guard.StdinPipe()
 	if err == nil {
