@@ -64,7 +64,7 @@ func (e *execution) runListings(listings []int, parts []*part) {
 		}
 		for _, before := range e.results[i].createdOrDeleted {
 			if isListed(before.key) {
-				x.rewind.undo(before)
+				x.rewind.existed[string(before.key)] = before.existed
 			}
 		}
 	}
@@ -74,17 +74,6 @@ func (e *execution) runListings(listings []int, parts []*part) {
 // nothing.
 type rewind struct {
 	existed map[string]bool // for each key that was created or deleted later, whether it existed at that point
-	surplus int64           // how many more keys there were; may be negative
-}
-
-// undo moves r back to before a command has created or deleted a key.
-func (r *rewind) undo(before keyState) {
-	r.existed[string(before.key)] = before.existed
-	if before.existed {
-		r.surplus++
-	} else {
-		r.surplus--
-	}
 }
 
 // apply corrects p, the page returned for req. It removes every key that a later command has created or deleted, and

@@ -207,6 +207,38 @@ func TestSize_OfDatabase(t *testing.T) {
 	}
 }
 
+// The keys of database 0 lie before, among and after those of the others. Only one owner has the last three.
+func TestSize_OfDatabaseZero(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 2, 3} {
+		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+		v := connect(t, serve(t, c, redistest.Options{Meet: true}).addr("linux"))
+		v.do("DHT LEVEL all")
+		for _, prefix := range []string{"a", "redis-c", "redis-db1/", "z"} {
+			args := []string{"MSET"}
+			for i := range 4100 {
+				args = append(args, fmt.Sprint(prefix, i), "v")
+			}
+			v.doArgs(args...)
+		}
+		v.doArgs("MSET", "redis-", "v", "redis.", "v", strings.Repeat("\xff", events.MaxKey), "v")
+		v.want("DBSIZE", ":12303\r\n")
+		if copies != 2 {
+			continue
+		}
+
+		for _, key := range []string{"a-missed", "redis-missed", "z-missed"} {
+			second := c.Nodes[c.Map.NodeName(c.Map.Owners([]byte(key), nil)[1])]
+			stored := make(chan struct{})
+			accept := events.Request{Key: []byte(key), Value: []byte("v"), Version: second.Clock.Next()}
+			second.Do(events.OpAccept, []events.Request{accept}, func([]events.Answer) { close(stored) })
+			<-stored
+		}
+		v.want("DBSIZE", ":12306\r\n")
+	}
+}
+
 // A node that has slept through a join lists the keys of the new node too.
 func TestKeys_UnderAnOutdatedMap(t *testing.T) {
 	t.Parallel()

@@ -129,12 +129,10 @@ func replyEncoding(env *Env, c *Call) error {
 	})
 }
 
-// replyIdleTime implements OBJECT IDLETIME. It counts from the last write, whose time is in the version.
+// replyIdleTime refuses OBJECT IDLETIME, as Redis does under an LFU policy. Reads leave no trace, so a key that is in use
+// would look idle.
 func replyIdleTime(env *Env, c *Call) error {
-	return env.replyFound(c, func(a events.Answer) error {
-		env.Out.Int(max(0, int64(env.Node.Clock.Now().Sub(a.Version.Time()).Seconds())))
-		return nil
-	})
+	return env.replyFound(c, func(events.Answer) error { return Error("ERR idle time is not tracked") })
 }
 
 func replyFreq(env *Env, c *Call) error {

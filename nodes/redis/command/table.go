@@ -135,7 +135,7 @@ func Object() []Command {
 		{Name: "FREQ", Arity: 3, Begin: beginHead, Reply: replyFreq, Keys: SubKey, Since: "4.0.0",
 			Help: "key\nNot supported: access frequency is not tracked."},
 		{Name: "IDLETIME", Arity: 3, Begin: beginHead, Reply: replyIdleTime, Keys: SubKey, Since: "2.2.3",
-			Help: "key\nReturn how many seconds ago the key was written; reading it does not count."},
+			Help: "key\nNot supported: idle time is not tracked."},
 		{Name: "REFCOUNT", Arity: 3, Begin: beginHead, Reply: replyRefCount, Keys: SubKey, Since: "2.2.3",
 			Help: "key\nReturn 1."},
 	}

@@ -1,0 +1,21 @@
+package pubsub
+
+import "testing"
+
+func TestCheckEvent(t *testing.T) {
+	for name, isRefused := range map[string]bool{
+		"__keyevent@0__:hset":    true,
+		"__keyevent@*__:incrby":  true,
+		"__keyevent@*:zadd":      true,
+		"__keyevent@0__:set":     false,
+		"__keyevent@0__:evicted": false, // no key is ever evicted
+		"__keyevent@0__:*":       false,
+		"__keyevent@0__:":        false,
+		"__keyspace@0__:hset":    false,
+		"news:hset":              false,
+	} {
+		if err := CheckEvent([]byte(name)); (err != nil) != isRefused {
+			t.Errorf("%s: got %v, want a refusal = %v", name, err, isRefused)
+		}
+	}
+}
