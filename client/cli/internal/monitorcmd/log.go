@@ -18,6 +18,7 @@ import (
 	"dht/events"
 	"dht/events/eventlog"
 	"dht/events/util/shellword"
+	"dht/events/util/sleep"
 )
 
 // logFlags holds the flags of dht log.
@@ -139,22 +140,36 @@ func (f *logFlags) read(ctx context.Context, a *app.App, from client.Position) e
 		}
 
 		// A signal lets the entry finish, so that it is not handled again.
-		finishing := context.WithoutCancel(ctx)
-		if err := f.handle(finishing, a, &e); err != nil {
+		if err := f.handle(context.WithoutCancel(ctx), a, &e); err != nil {
 			return err
 		}
-
-		// A follower outlasts an outage here too.
-		err = stored.save(finishing, e.Next)
-		for f.follow && isOutage(err) && ctx.Err() == nil {
-			a.Cautionf("store the position after entry %d: %s", e.Number, term.Visible(err.Error()))
-			err = stored.save(finishing, e.Next)
-		}
-		if err != nil {
+		if err := f.savePosition(ctx, a, &stored, e.Next); err != nil {
 			return fmt.Errorf("store the position after entry %d: %w", e.Number, err)
 		}
 	}
 	return nil
+}
+
+// savePosition stores p. During an outage a follower tries until ctx is done, and any other reader for a while.
+func (f *logFlags) savePosition(ctx context.Context, a *app.App, stored *storedPosition, p client.Position) error {
+	const patience = 30 * time.Second
+	const pause = 250 * time.Millisecond
+	deadline := time.Now().Add(patience)
+	for isFirst := true; ; isFirst = false {
+		err := stored.save(context.WithoutCancel(ctx), p)
+		isOutage := transient.Is(err) || errors.Is(err, events.ErrReadOnly)
+		isOver := !f.follow && time.Now().After(deadline)
+		if !isOutage || isOver {
+			return err
+		}
+
+		if isFirst {
+			a.Cautionf("waiting to store the position: %s", term.Visible(err.Error()))
+		}
+		if sleep.For(ctx, pause) != nil {
+			return err
+		}
+	}
 }
 
 // advise tells the user how to go on after a gap or a rewind.
@@ -186,7 +201,7 @@ type logLine struct {
 func (f *logFlags) handle(ctx context.Context, a *app.App, e *client.LogRecord) error {
 	switch {
 	case f.command != "":
-		h := handler{app: a, command: f.command}
+		h := handler{app: a, command: f.command, isTethered: true}
 		change := client.Change{Type: "entry", Key: e.Key, Value: e.Value}
 		return h.run(ctx, change, fmt.Sprint("DHT_NUMBER=", e.Number))
 	case a.JSON && utf8.Valid(e.Value):
@@ -229,7 +244,7 @@ func (s *storedPosition) load(ctx context.Context, first client.Position) (clien
 	return p, nil
 }
 
-// save stores p, unless another reader has changed the key. It outlasts a short outage.
+// save stores p, unless another reader has changed the key. It is safe to repeat.
 func (s *storedPosition) save(ctx context.Context, p client.Position) error {
 	if len(s.key) == 0 {
 		return nil
@@ -240,30 +255,21 @@ func (s *storedPosition) save(ctx context.Context, p client.Position) error {
 		condition = client.IfVersion(s.version)
 	}
 
-	const patience = 30 * time.Second
-	const pause = 250 * time.Millisecond
-	for deadline := time.Now().Add(patience); ; time.Sleep(pause) {
-		r, err := s.client.Put(ctx, s.key, value, condition)
-		s.mayBeStored = s.mayBeStored || errors.Is(err, events.ErrUnknown)
-		if s.mayBeStored && errors.Is(err, events.ErrConditionFailed) {
-			if r, err = s.client.Get(ctx, s.key); err == nil && string(r.Value) != string(value) {
-				err = events.ErrConditionFailed
-			}
-		}
-
-		switch {
-		case err == nil:
-			s.version = r.Version
-			s.mayBeStored = false
-			return nil
-		case errors.Is(err, events.ErrConditionFailed):
-			return fmt.Errorf("%w: another reader has changed %s: give each its own key", events.ErrConditionFailed,
-				term.Legible(s.key))
-		case !isOutage(err) || time.Now().After(deadline):
-			return err
+	r, err := s.client.Put(ctx, s.key, value, condition)
+	s.mayBeStored = s.mayBeStored || errors.Is(err, events.ErrUnknown)
+	if s.mayBeStored && errors.Is(err, events.ErrConditionFailed) {
+		if r, err = s.client.Get(ctx, s.key); err == nil && string(r.Value) != string(value) {
+			err = events.ErrConditionFailed
 		}
 	}
-}
 
-// isOutage reports whether err may pass by itself, or once an operator has freed a disk.
-func isOutage(err error) bool { return transient.Is(err) || errors.Is(err, events.ErrReadOnly) }
+	if errors.Is(err, events.ErrConditionFailed) {
+		return fmt.Errorf("%w: another reader has changed %s: give each its own key", events.ErrConditionFailed,
+			term.Legible(s.key))
+	}
+	if err == nil {
+		s.version = r.Version
+		s.mayBeStored = false
+	}
+	return err
+}

@@ -72,13 +72,13 @@ func work(ctx context.Context, a *app.App, prefix []byte, command string, o clie
 	const repeatAfter = time.Minute
 	var warnedAt time.Time
 	o.OnError = func(err error) {
-		if !errors.As(err, new(*client.JobError)) {
-			if time.Since(warnedAt) < repeatAfter {
-				return
-			}
+		switch {
+		case errors.As(err, new(*client.JobError)):
+			a.Cautionf("%s", term.Visible(err.Error()))
+		case time.Since(warnedAt) >= repeatAfter:
 			warnedAt = time.Now()
+			a.Cautionf("%s; the worker keeps trying", term.Visible(err.Error()))
 		}
-		a.Cautionf("%s", term.Visible(err.Error()))
 	}
 
 	if err := proc.KillChildrenOnExit(); err != nil {
