@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -9,9 +10,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"dht/events"
 	"dht/nodes/feed"
+	"dht/nodes/members"
 	"dht/nodes/nodetest"
 	"dht/nodes/nodetest/needs"
 	"dht/nodes/published"
@@ -99,6 +102,27 @@ func loggedClusterWithBus(t *testing.T, log *slog.Logger, copies events.Copies,
 	return serveEach(t, c, options, func(o *redistest.Options) { o.Channels = &busEndpoint{w} })
 }
 
+// directPeers passes the announcements of one node to the other servers.
+type directPeers struct {
+	servers *servers
+	self    string
+}
+
+func (p directPeers) Names() []string {
+	return slices.DeleteFunc(p.servers.cluster.Map.Names(nil), func(name string) bool { return name == p.self })
+}
+
+func (p directPeers) Process(node string) members.Process {
+	return members.Process{Node: node, IsUp: true}
+}
+
+func (p directPeers) Patience(string) time.Duration { return needs.Patience }
+func (p directPeers) MaxMessage() int               { return 1 << 20 }
+
+func (p directPeers) Announce(_ context.Context, node string, message []byte) ([]byte, error) {
+	return p.servers.byName[node].AnswerAnnouncement(message), nil
+}
+
 // Subscribers receive messages published through any node, in the order in which each client sent them.
 func TestPublish_ThroughAnyNode(t *testing.T) {
 	t.Parallel()
@@ -111,7 +135,7 @@ func TestPublish_ThroughAnyNode(t *testing.T) {
 	resp3.do("HELLO 3")
 	resp3.want("PSUBSCRIBE n?ws*", ">3\r\n$10\r\npsubscribe\r\n$5\r\nn?ws*\r\n:1\r\n")
 	for i := range 10 {
-		sender.want(fmt.Sprintf("PUBLISH news %d", i), ":1\r\n") // counts only the subscribers of its own node
+		sender.want(fmt.Sprintf("PUBLISH news %d", i), ":2\r\n")
 	}
 	for i := range 10 {
 		if got, want := resp2.reply(),

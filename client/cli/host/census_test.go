@@ -13,6 +13,7 @@ import (
 
 	"dht/client/cli/host"
 	"dht/client/cli/host/hosttest"
+	"dht/client/dhttest"
 	"dht/events"
 	"dht/nodes/nodetest/needs"
 )
@@ -20,7 +21,13 @@ import (
 // redisOnce sends a command on a new connection, which stays open. It returns the first line of the reply.
 func redisOnce(t *testing.T, n *host.Node, command string) string {
 	t.Helper()
-	conn, err := net.Dial("tcp", n.TCPAddr().String())
+	return redisAt(t, n.TCPAddr().String(), command)
+}
+
+// redisAt is like redisOnce for an address.
+func redisAt(t *testing.T, addr, command string) string {
+	t.Helper()
+	conn, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,7 +44,7 @@ func redisOnce(t *testing.T, n *host.Node, command string) string {
 }
 
 func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
-	needs.Speed(t) // a node that takes a second to answer is not counted
+	needs.Speed(t) // a node that takes a second to answer is not asked again
 	link := newRadio(t)
 	members := []events.Member{{Name: "linux", Rule: "otherwise"}, {Name: "phone", Rule: "otherwise"}}
 	config := hosttest.Config(events.Cluster{Name: "home", Epoch: 1, Copies: 1, Nodes: members}, "", t.TempDir())
@@ -81,8 +88,8 @@ func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
 	}
 	link.cut()
 	for range 3 {
-		if got := patterns(linux); got != "1" {
-			t.Errorf("with the phone cut off, linux counts %s patterns, want its own", got)
+		if got := patterns(linux); got != "2" {
+			t.Errorf("with the phone cut off, linux counts %s patterns, want also the one that was announced", got)
 		}
 	}
 
@@ -95,5 +102,41 @@ func TestPubSub_CountsTheSubscribersOfALeaf(t *testing.T) {
 	if n, _, _ := queries.Pending(); n != 0 {
 		t.Errorf("the phone was sent %d further queries, although it had not answered", n)
 	}
-	needs.Until(t, "the phone is not counted again", func() bool { return patterns(linux) == "2" })
+	needs.Until(t, "the phone is not asked again", func() bool {
+		patterns(linux)
+		n, _, _ := queries.Pending()
+		return n > 0
+	})
+}
+
+// A node that starts later learns of the subscriptions too, and those of a node that has stopped do not count.
+func TestPublish_CountsTheSubscribersOfAllNodes(t *testing.T) {
+	needs.Time(t)
+	t.Parallel()
+	cluster := dhttest.NewCluster(t, 3, dhttest.Copies(3))
+	send := func(node int, command string) string { return redisAt(t, cluster.Nodes[node].Redis, command) }
+	want := func(count string) {
+		t.Helper()
+		needs.Eventually(t, func() error {
+			for _, command := range []string{"PUBLISH news x", `EVAL "return redis.call('PUBLISH', 'news', 'x')" 1 k`} {
+				if got := send(0, command); got != count {
+					return fmt.Errorf("%s: got %s, want %s", command, got, count)
+				}
+			}
+			return nil
+		})
+	}
+
+	send(1, "SUBSCRIBE news")
+	send(2, "PSUBSCRIBE n*")
+	send(2, "SUBSCRIBE sport")
+	want("2")
+
+	cluster.Nodes[0].Stop()
+	cluster.Nodes[0].Start()
+	want("2")
+
+	cluster.Nodes[1].Stop()
+	cluster.Nodes[1].Start()
+	want("1")
 }

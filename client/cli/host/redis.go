@@ -8,6 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/nats-io/nats.go"
+
 	"dht/client/gateway"
 	"dht/configs"
 	"dht/configs/certs"
@@ -109,22 +111,33 @@ func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, tran
 	census := bus.NewCensus(n.conn, events.NewSubjects(n.config.Prefix), n.node)
 	o.Channels = channels
 	o.Poll = census.Poll
+	o.Peers = census
 	open(o)
+	return n.serveCensus(census, channels)
+}
+
+// serveCensus lets the other nodes announce their Redis subscribers, and count those of this node.
+func (n *Node) serveCensus(census *bus.Census, channels *bus.Channels) error {
+	keep := func(sub *nats.Subscription, err error) error {
+		if err != nil {
+			return fmt.Errorf("subscribe to the counts of subscribers: %w", err)
+		}
+		n.parts = append(n.parts, part{"counts of subscribers", func() error {
+			_ = sub.Unsubscribe() // fails only if the connection is closed
+			return nil
+		}})
+		return nil
+	}
+	if err := keep(census.SubscribeToAnnouncements(n.redis.AnswerAnnouncement)); err != nil {
+		return err
+	}
 
 	census.Answer = n.redis.AnswerCensus
 	if n.self.Leaf {
 		channels.Census = census
 		return nil
 	}
-	queries, err := census.Subscribe(n.conn)
-	if err != nil {
-		return fmt.Errorf("subscribe to the counts of subscribers: %w", err)
-	}
-	n.parts = append(n.parts, part{"counts of subscribers", func() error {
-		_ = queries.Unsubscribe() // fails only if the connection is closed
-		return nil
-	}})
-	return nil
+	return keep(census.Subscribe(n.conn))
 }
 
 func (n *Node) redisOptions() redis.Options {

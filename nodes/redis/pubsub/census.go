@@ -10,11 +10,12 @@ import (
 )
 
 // A census counts the subscribers of all nodes, for PUBSUB. The nodes are asked each time, because programs use the
-// count as a lock: of two clients that subscribe and then count, at least one must see the other.
+// count as a lock: of two clients that subscribe and then count, at least one must see the other. What a node
+// has announced may lag, so it counts only if that node does not answer.
 
 // Poller calls converse concurrently for each other node that may have subscribers, and waits for those calls. ask
 // sends a query to that node, and returns the result of its [Registry.AnswerCensus].
-type Poller func(converse func(ask func(query []byte) ([]byte, error)))
+type Poller func(converse func(node string, ask func(query []byte) ([]byte, error)))
 
 // Selection selects the subscriptions of a census.
 type Selection struct {
@@ -38,13 +39,14 @@ type censusPage struct {
 // maxCensusQuery is the size above which a query leaves out its names, so that it fits into any message.
 const maxCensusQuery = 32 << 10
 
-// Census returns the number of subscribers by name, on this node and on those that answer. poll is nil without a bus.
+// Census returns the number of subscribers by name, on all nodes that are up. poll is nil without a bus.
 // The result may have names that s.Names lacks.
 func (r *Registry) Census(poll Poller, s Selection) map[string]int64 {
 	// A client may count on a second connection without waiting for its SUBSCRIBE, as portalocker does. If the count
 	// missed that subscription, the client would take another's for its own. So count this node last.
 	r.awaitSubscribing()
-	counts := countOthers(poll, s)
+	counts, answered := countOthers(poll, s)
+	r.addAnnounced(counts, s, answered)
 	r.awaitSubscribing()
 	for name, n := range r.count(s) {
 		counts[name] += n
@@ -58,37 +60,46 @@ func (r *Registry) awaitSubscribing() {
 	defer r.changeMu.Unlock()
 }
 
-func countOthers(poll Poller, s Selection) map[string]int64 {
-	counts := map[string]int64{}
+// countOthers returns the counts of the nodes whose answers are complete, and the names of those nodes.
+func countOthers(poll Poller, s Selection) (counts map[string]int64, answered map[string]bool) {
+	counts = map[string]int64{}
+	answered = map[string]bool{}
 	if poll == nil {
-		return counts
+		return counts, answered
 	}
 	if len(encodeCensus(s)) > maxCensusQuery {
 		s.Names = nil
 	}
 
 	var mu sync.Mutex
-	poll(func(ask func([]byte) ([]byte, error)) {
-		for q := (censusQuery{Selection: s}); ; {
-			var page censusPage
-			reply, err := ask(encodeCensus(q))
-			if err != nil || json.Unmarshal(reply, &page) != nil {
-				return
-			}
+	poll(func(node string, ask func([]byte) ([]byte, error)) {
+		found, ok := askForAll(ask, s)
 
-			mu.Lock()
-			for _, found := range page.Subscriptions {
-				counts[string(found.Name)] += found.Count
-			}
-			mu.Unlock()
-
-			if len(page.Next) == 0 {
-				return
-			}
-			q.From = page.Next
+		mu.Lock()
+		defer mu.Unlock()
+		answered[node] = ok
+		for _, f := range found {
+			counts[string(f.Name)] += f.Count
 		}
 	})
-	return counts
+	return counts, answered
+}
+
+// askForAll returns all pages of one node, or none.
+func askForAll(ask func([]byte) ([]byte, error), s Selection) (all []Subscription, ok bool) {
+	for q := (censusQuery{Selection: s}); ; {
+		var page censusPage
+		reply, err := ask(encodeCensus(q))
+		if err != nil || json.Unmarshal(reply, &page) != nil {
+			return nil, false
+		}
+
+		all = append(all, page.Subscriptions...)
+		if len(page.Next) == 0 {
+			return all, true
+		}
+		q.From = page.Next
+	}
 }
 
 // AnswerCensus returns the answer to another node's query, in at most maxBytes. It leaves out a name that takes more
@@ -114,7 +125,7 @@ func (r *Registry) AnswerCensus(query []byte, maxBytes int) []byte {
 			break
 		}
 		left -= size
-		page.Subscriptions = append(page.Subscriptions, Subscription{[]byte(name), counts[name]})
+		page.Subscriptions = append(page.Subscriptions, Subscription{Name: []byte(name), Count: counts[name]})
 	}
 	return encodeCensus(page)
 }
@@ -128,12 +139,20 @@ func encodeCensus(message any) []byte {
 func (r *Registry) count(s Selection) map[string]int64 {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	table := *r.table(s.Patterns)
 
 	counts := map[string]int64{}
+	for name, subscribers := range selected(*r.table(s.Patterns), s) {
+		counts[name] = int64(len(subscribers))
+	}
+	return counts
+}
+
+// selected returns the entries of table that s selects.
+func selected[V any](table map[string]V, s Selection) map[string]V {
+	found := map[string]V{}
 	add := func(name string) {
-		if n := len(table[name]); n > 0 && strings.HasPrefix(name, string(s.Prefix)) {
-			counts[name] = int64(n)
+		if v, ok := table[name]; ok && strings.HasPrefix(name, string(s.Prefix)) {
+			found[name] = v
 		}
 	}
 	for _, name := range s.Names {
@@ -144,5 +163,5 @@ func (r *Registry) count(s Selection) map[string]int64 {
 			add(name)
 		}
 	}
-	return counts
+	return found
 }

@@ -27,10 +27,10 @@ func subscribed(t *testing.T, channels ...string) *pubsub.Registry {
 
 // polling returns a poller for some nodes, and one that fails. No message may exceed maxBytes.
 func polling(t *testing.T, maxBytes int, nodes ...*pubsub.Registry) pubsub.Poller {
-	return func(converse func(func([]byte) ([]byte, error))) {
-		converse(func([]byte) ([]byte, error) { return nil, errors.New("no answer") })
-		for _, node := range nodes {
-			converse(func(query []byte) ([]byte, error) {
+	return func(converse func(string, func([]byte) ([]byte, error))) {
+		converse("silent", func([]byte) ([]byte, error) { return nil, errors.New("no answer") })
+		for i, node := range nodes {
+			converse(fmt.Sprint(i), func(query []byte) ([]byte, error) {
 				reply := node.AnswerCensus(query, maxBytes)
 				if len(query) > maxBytes || len(reply) > maxBytes {
 					t.Errorf("a query of %d bytes has a reply of %d, want at most %d", len(query), len(reply), maxBytes)
@@ -96,7 +96,7 @@ func TestCensus_HasASubscriptionThatBeginsDuringIt(t *testing.T) {
 	sub := r.NewSubscriber(2, func([]byte) {}, func() {})
 
 	var subscribing sync.WaitGroup
-	got := r.Census(func(func(func([]byte) ([]byte, error))) {
+	got := r.Census(func(func(string, func([]byte) ([]byte, error))) {
 		subscribing.Go(func() { _ = sub.Subscribe("job", false) }) // the count shows a failure
 		<-bus.begun
 		close(bus.release)

@@ -4,7 +4,7 @@
 // Messages come from PUBLISH on any node. Notifications and invalidations come from the change feed (package feed).
 // Both can be lost. Then caches are flushed, and subscribers are told or disconnected; see stale.go.
 //
-// Read registry.go first, then notify.go for notifications, tracking.go for client-side caching, and census.go for
+// Read registry.go first, then notify.go for notifications, tracking.go for client-side caching, and audience.go for
 // counts. A space is the prefix of an application's keys and channels; see package database. The registry stores
 // channels with that prefix, and clients name them without it.
 package pubsub
@@ -43,6 +43,11 @@ type Registry struct {
 	tracking    tracking
 	notifyFlags sync.Map // notify-keyspace-events by database.Space, if it was set
 
+	// See audience.go. Without [Registry.Announce], these are zero.
+	peers     Peers
+	others    audiences
+	announcer *announcer
+
 	// The node listens to the bus only while some client needs it.
 	changeMu sync.Mutex     // serializes subscribing and unsubscribing
 	messages sharedListener // for published messages
@@ -65,20 +70,20 @@ func NewRegistry(bus Bus, log *slog.Logger) *Registry {
 	return &Registry{bus: bus, log: log, lossEnded: make(chan struct{}, 1)}
 }
 
-// Publish sends a message to all subscribers in the cluster, and returns the number on this node.
+// Publish sends a message to all subscribers in the cluster, and returns their number.
 func (r *Registry) Publish(channel, text []byte) (n int64, err error) {
 	if r.bus != nil {
 		if err := r.bus.Publish(channel, text); err != nil {
 			return 0, err
 		}
 	}
-	return r.deliver(channel, text), nil
+	return r.deliver(channel, text) + r.otherReceivers(channel), nil
 }
 
 // Receivers returns the number that [Registry.Publish] would return.
 func (r *Registry) Receivers(channel []byte) (n int64) {
 	r.each(channel, func(*Subscriber, []byte, bool) { n++ })
-	return n
+	return n + r.otherReceivers(channel)
 }
 
 // sharedListener is a reference-counted listener on [Bus].
@@ -147,6 +152,7 @@ func (sub *Subscriber) Subscribe(name string, patterns bool) error {
 	own[name] = notified
 	name = string(sub.space) + name
 	r.size.Add(subscriptionSize(name))
+	defer r.noteChange(topic{name, patterns})
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -215,6 +221,7 @@ func (sub *Subscriber) Unsubscribe(name string, patterns bool) {
 		delete(all, name)
 	}
 	r.mu.Unlock()
+	r.noteChange(topic{name, patterns})
 
 	if r.bus == nil {
 		return
