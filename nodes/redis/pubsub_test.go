@@ -180,6 +180,28 @@ func TestSubscribe_Bounded(t *testing.T) {
 	}
 }
 
+func TestSubscribe_ToAnEventThatIsNeverSent(t *testing.T) {
+	t.Parallel()
+	v := connect(t, clusterWithBus(t, 1).addr("linux"))
+	v.expect(t, "SUBSCRIBE __keyevent@0__:hset", "-ERR the event hset is never sent", "PUBSUB CHANNELS", "*0")
+}
+
+func TestPublish_CountsNoClientThatHasLeft(t *testing.T) {
+	t.Parallel()
+	s := clusterWithBus(t, 1)
+	subscriber, sender := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
+	for range 50 {
+		for _, leave := range []string{"UNSUBSCRIBE", "RESET"} {
+			subscriber.do("SUBSCRIBE news")
+			sender.want("PUBLISH news x", ":1\r\n")
+			subscriber.reply()
+
+			subscriber.do(leave)
+			sender.want("PUBLISH news x", ":0\r\n")
+		}
+	}
+}
+
 func TestPubSub_Counts(t *testing.T) {
 	s := clusterWithBus(t, 1)
 	a, b, v := connect(t, s.addr("linux")), connect(t, s.addr("linux")), connect(t, s.addr("linux"))

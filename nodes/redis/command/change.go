@@ -129,10 +129,12 @@ func replyEncoding(env *Env, c *Call) error {
 	})
 }
 
-// replyIdleTime refuses OBJECT IDLETIME, as Redis does under an LFU policy. Reads leave no trace, so a key that is in use
-// would look idle.
+// replyIdleTime refuses OBJECT IDLETIME, as Redis does under an LFU policy. Reads leave no trace, so a key that is in
+// use would look idle.
 func replyIdleTime(env *Env, c *Call) error {
-	return env.replyFound(c, func(events.Answer) error { return Error("ERR idle time is not tracked") })
+	return env.replyFound(c, func(events.Answer) error {
+		return Error("ERR idle time is not tracked: to remove unused keys, give them a TTL, and read them with GETEX")
+	})
 }
 
 func replyFreq(env *Env, c *Call) error {

@@ -1,8 +1,11 @@
 package pubsub
 
-import "testing"
+import (
+	"bytes"
+	"testing"
+)
 
-func TestCheckEvent(t *testing.T) {
+func TestCheckEvents(t *testing.T) {
 	for name, isRefused := range map[string]bool{
 		"__keyevent@0__:hset":    true,
 		"__keyevent@*__:incrby":  true,
@@ -13,8 +16,11 @@ func TestCheckEvent(t *testing.T) {
 		"__keyevent@0__:":        false,
 		"__keyspace@0__:hset":    false,
 		"news:hset":              false,
+
+		"__keyevent@0__:hset __keyevent@0__:hdel": true,
+		"__keyevent@0__:hset __keyevent@0__:del":  false,
 	} {
-		if err := CheckEvent([]byte(name)); (err != nil) != isRefused {
+		if err := CheckEvents(bytes.Fields([]byte(name))); (err != nil) != isRefused {
 			t.Errorf("%s: got %v, want a refusal = %v", name, err, isRefused)
 		}
 	}
