@@ -239,6 +239,12 @@ func TestSize_OfDatabaseZero(t *testing.T) {
 	}
 }
 
+func TestSize_BesideOneKeyOfAnotherDatabase(t *testing.T) {
+	t.Parallel()
+	v := connect(t, clusterOf(t, 1).addr("android"))
+	v.expect(t, "MSET a1 v l1 v m1 v redis-db1/k v", "+OK", "DBSIZE", ":3", "DHT VIEW node", "+OK", "DBSIZE", ":1")
+}
+
 // A node that has slept through a join lists the keys of the new node too.
 func TestKeys_UnderAnOutdatedMap(t *testing.T) {
 	t.Parallel()
