@@ -376,9 +376,15 @@ func TestHistory_TakesAQuarterOfTheFreeSpace(t *testing.T) {
 		l.must(l.journal.Close())
 		l.options.FS = tightDisk{l.disk}
 		l.journal = open(l, "data", l.options)
-		l.writeUntilMerges(15)
-		if n := l.historyBytes(); n < 4000 || n > 30_000 {
-			l.Errorf("got %d bytes of history, want 4,000 to 30,000", n)
+
+		// History shrinks at each fold, and then grows again.
+		var peak int64
+		for range 15 {
+			l.writeUntilMerges(1)
+			peak = max(peak, l.historyBytes())
+		}
+		if peak < 8000 || peak > 30_000 {
+			l.Errorf("got up to %d bytes of history, want 8,000 to 30,000", peak)
 		}
 	})
 }
