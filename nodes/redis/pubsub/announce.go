@@ -117,7 +117,7 @@ func (r *Registry) AwaitAnnounced() {
 	}
 }
 
-// awaitProgress releases mu until a message has ended, and reports false if the deadline comes first.
+// awaitProgress releases mu until a message is answered or fails. It reports false if the deadline comes first.
 func (a *announcer) awaitProgress(deadline time.Time) bool {
 	progress := a.progress
 	a.mu.Unlock()
