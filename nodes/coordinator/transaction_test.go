@@ -325,15 +325,17 @@ func TestCommit_FailsWithoutEffect(t *testing.T) {
 
 // The primary's intent grows when it records the commit. A transaction whose intent would not fit then locks nothing.
 func TestCommit_LongestPrimary(t *testing.T) {
-	const growth = len(intent.Committed) - len(intent.Pending)
-	for spare, want := range map[int]error{growth: nil, growth - 1: events.ErrTooLarge} {
+	for spare, want := range map[int]error{0: nil, -1: events.ErrTooLarge} {
 		inNetwork(t, fmt.Sprint(spare), threeCopies, func(n *network) {
 			changes := n.changes(intent.Pending)
 			primary := &changes[1].Write
 			primary.Value = make([]byte, events.MaxValue-1000)
 			overhead := 0
 			n.inject(faults{"lock l1": func(m *message) {
-				overhead = len(m.reqs[0].Value) - len(primary.Value)
+				in, _ := intent.Parse(m.reqs[0].Value)
+				in.State = intent.Committed
+				in = in.Halved()
+				overhead = len(in.Encode()) - len(primary.Value)
 				refuse(events.ErrRefused)(m)
 			}})
 			n.begin(changes, events.LevelQuorum).want(events.ErrRefused)

@@ -98,13 +98,13 @@ func TestRenameNX_OneWinner(t *testing.T) {
 	}
 }
 
-// Of several concurrent commands that take one key or create one, only one succeeds, even if the value is too large
-// for a transaction.
+// Of several concurrent commands that take one key or create one, only one succeeds, even if the value is nearly
+// too large for a transaction.
 func TestTwoKeys_OneWinner(t *testing.T) {
 	t.Parallel()
 	s := clusterOf(t, 3)
 	v := connect(t, s.addr("mac"))
-	for _, size := range []int{1, events.MaxValue} {
+	for _, size := range []int{1, events.MaxValue - 1000} {
 		for _, format := range []string{"RENAME l0 m%d", "RENAMENX l0 m%d", "COPY l%d m0"} {
 			v.do("DEL m0 m1 m2")
 			for i := range 3 {

@@ -9,10 +9,9 @@ import (
 )
 
 // A listing (DBSIZE, KEYS, SCAN or RANDOMKEY) within MULTI cannot run inside a transaction, because it names no keys.
-// It must not split a transaction in two either, which would cost atomicity. So a listing runs after the transactions
-// of the commands around it, its [stage], have committed. The listing then sees the effects of later commands too, and
-// those effects must be undone in its result. For that purpose, each command records which keys it has created or
-// deleted.
+// It must not split the transaction in two either, so it runs after the commit. The listing then sees the effects of
+// later commands too, and those effects must be undone in its result. For that purpose, each command records which keys
+// it has created or deleted.
 
 // keyState records whether a key existed before a command.
 type keyState struct {
@@ -35,17 +34,14 @@ func createdOrDeleted(view *txn.View, before []keyState) []keyState {
 	return slices.DeleteFunc(before, func(s keyState) bool { return view.Exists(s.key) == s.existed })
 }
 
-// runListings executes the listings of a stage after the stage's transactions, parts, have committed. It goes through
-// the commands from last to first. At each listing, the executor's [rewind] thus undoes exactly the later commands.
-func (e *execution) runListings(listings []int, parts []*part) {
-	if len(listings) == 0 {
+// runListings executes the listings after the commit. It goes through the commands from last to first. At each listing,
+// the executor's [rewind] thus undoes exactly the later commands.
+func (e *execution) runListings() {
+	if len(e.listings) == 0 {
 		return
 	}
 
-	calls := slices.Clone(listings)
-	for _, p := range parts {
-		calls = append(calls, p.calls...)
-	}
+	calls := slices.Concat(e.listings, e.atomic)
 	slices.Sort(calls)
 
 	x := e.executor
@@ -57,8 +53,7 @@ func (e *execution) runListings(listings []int, parts []*part) {
 	isListed := func(key []byte) bool { return !x.ownView || m.Ordinal(m.Index(x.server.node.Name), key) > 0 }
 
 	for _, i := range slices.Backward(calls) {
-		// calls has only listings and the commands of transactions, so a command that cannot be in a transaction is a
-		// listing.
+		// calls has only listings and the commands of the transaction.
 		if isListing := !e.calls[i].cmd.isTransactional(); isListing {
 			e.runStandalone(i)
 		}

@@ -78,32 +78,77 @@ func TestMulti_AcrossOwners(t *testing.T) {
 	v.want("RENAME "+a+" "+b, "-ERR no such key\r\n")
 }
 
-// A MULTI that is too large for one transaction across owners is executed owner by owner. Such a script is refused.
-func TestMulti_TooLargeAcrossOwners(t *testing.T) {
+// A MULTI of many keys is one transaction, also with a large value, a watch, or a node that is down.
+func TestMulti_ManyKeysAcrossOwners(t *testing.T) {
 	t.Parallel()
 	s := fourNodes(t)
 	v := connect(t, s.addr("mac"))
-	for n, want := range map[int]string{256: ":1\r\n", 257: "-CROSSSLOT "} {
-		keys := strings.Join(numbered("n%d", n), " ")
-		if got := v.do(fmt.Sprintf(`EVAL "return 1" %d %s`, n, keys)); !strings.HasPrefix(got, want) {
-			t.Errorf("a script with %d keys: unexpected reply %q", n, got)
-		}
-	}
-	v.wantExec("*257 "+strings.Repeat(":1 ", 257), numbered("INCR n%d", 257)...)
+	v.wantExec("*1100 "+strings.Repeat(":1 ", 1100), numbered("INCR n%d", 1100)...)
+
 	a, b := s.keyWithout("linux"), s.keyWithout("mac")
 	v.want("SETRANGE "+a+" 599999 x", ":600000\r\n")
-	v.wantExec("*3 :1 :600001 :259 ", "INCR "+b, "APPEND "+a+" y", "DBSIZE")
+	v.wantExec("*3 :1 :600001 :1102 ", "INCR "+b, "APPEND "+a+" y", "DBSIZE")
 	v.want("WATCH "+b, "+OK\r\n")
-	v.wantExec("-TOOLARGE ", "INCR "+b, "APPEND "+a+" y")
-	v.want("GET "+b, "$1\r\n1\r\n")
+	v.wantExec("*2 :2 :1 ", "INCR "+b, "EXPIRE "+a+" 1000")
+	v.want("STRLEN "+a, ":600001\r\n")
 
 	s.stopAndMarkDown("android", "mac")
-	v.wantExec("*257 "+strings.Repeat(":2 ", 257), numbered("INCR n%d", 257)...)
+	v.want("WATCH n0", "+OK\r\n")
+	v.wantExec("*1100 "+strings.Repeat(":2 ", 1100), numbered("INCR n%d", 1100)...)
+}
+
+// At every-match a block on several keys is only a pipeline, so it cannot follow a WATCH.
+func TestMulti_EveryMatch(t *testing.T) {
+	t.Parallel()
+	v := clientOfNewCluster(t, events.EveryMatch)
+	v.wantExec("*4 :1 +OK :2 *2 $1 2 $1 1 ", "INCR l1", "MSET l2 1 m1 1", "INCR l1", "MGET l1 m1")
+	v.want("WATCH l1", "+OK\r\n")
+	v.wantExec("-EXECABORT ", "INCR m1")
+	v.want("WATCH l1", "+OK\r\n")
+	v.wantExec("*1 :3 ", "INCR l1")
+}
+
+// A flush is part of its block's transaction.
+func TestMulti_Flush(t *testing.T) {
+	t.Parallel()
+	for _, copies := range []events.Copies{1, 3} {
+		c := nodetest.NewCluster(t, nodetest.Three(1, copies))
+		var half atomic.Bool
+		c.Notify = func(e events.Event) { half.CompareAndSwap(false, string(e.Value) == "half") }
+		s := serve(t, c, redistest.Options{Meet: true, AllowFlush: true})
+		v := connect(t, s.addr("mac"))
+		v.wantPipeline("SELECT 1 => +OK", "SET kept 1 => +OK", "SELECT 0 => +OK", "MSET a1 1 l1 1 m1 1 => +OK")
+
+		v.wantExec("*6 +OK :4 +OK :0 +OK *1 $2 m1 ", "SET l2 half", "DBSIZE", "FLUSHDB", "DBSIZE", "SET m1 2", "KEYS *")
+		if half.Load() {
+			t.Errorf("copies = %s: FLUSHDB split the transaction", copies)
+		}
+
+		// A block that fails flushes nothing.
+		v.want("WATCH l1", "+OK\r\n")
+		connect(t, s.addr("linux")).want("SET l1 1", "+OK\r\n")
+		v.wantExec("*-1 ", "FLUSHDB")
+		v.wantExec("-ERR a key is 1 to", "FLUSHDB", `INCR ""`)
+		v.wantExec("*2 -ERR syntax error :3 ", "FLUSHDB NOW", "INCR m1")
+
+		v.wantExec("*5 +OK +OK +OK +OK +OK ", "SET a2 1", "SELECT 2", "SET gone 1", "FLUSHDB", "SELECT 0")
+		v.wantPipeline("DBSIZE => :3", "EXISTS redis-db1/kept redis-db2/gone => :1")
+		v.wantExec("*3 +PONG +OK :0 ", "PING", "FLUSHDB", "DBSIZE")
+		v.wantExec("*2 :1 +OK ", "EXISTS redis-db1/kept", "FLUSHALL")
+		v.want("EXISTS redis-db1/kept", ":0\r\n")
+	}
+}
+
+func TestMulti_FlushNeedsAllowFlush(t *testing.T) {
+	t.Parallel()
+	v := clientOfNewCluster(t, 1)
+	v.wantExec("*2 :1 -REFUSED ", "INCR l1", "FLUSHDB")
+	v.want("EXISTS l1", ":1\r\n")
 }
 
 // No transaction comes first here. It would release its keys after its reply, and without a quorum the next one would
 // wait for the timeout of that release.
-func TestMulti_SplitWithoutAQuorum(t *testing.T) {
+func TestMulti_WithoutAQuorum(t *testing.T) {
 	t.Parallel()
 	s := fourNodes(t)
 	v := connect(t, s.addr("mac"))
@@ -112,7 +157,7 @@ func TestMulti_SplitWithoutAQuorum(t *testing.T) {
 	v.wantExec("-OWNEROFFLINE ", numbered("INCR n%d", 257)...)
 }
 
-func TestMulti_SplitWhileOwnerIsDown(t *testing.T) {
+func TestMulti_OwnerIsDown(t *testing.T) {
 	t.Parallel()
 	s := cluster(t)
 	v := connect(t, s.addr("linux"))
@@ -123,8 +168,8 @@ func TestMulti_SplitWhileOwnerIsDown(t *testing.T) {
 	v.wantExec("*2 :1 :1 ", "INCR l1", "INCR a1")
 }
 
-// A split transaction stops at the first part that fails, so that nothing is credited without its debit.
-func TestMulti_StopsAtFailedPart(t *testing.T) {
+// An invalid key fails the whole transaction, so that nothing is credited without its debit.
+func TestMulti_InvalidKey(t *testing.T) {
 	t.Parallel()
 	v := connect(t, cluster(t).addr("linux"))
 	v.wantExec("-ERR a key is 1 to", `INCR ""`, "INCR m1")

@@ -2,6 +2,7 @@ package redis_test
 
 import (
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -276,29 +277,15 @@ func TestMulti_YetToMove(t *testing.T) {
 	}
 }
 
-// The total size of a transaction's replies is limited. Replies beyond the limit are replaced by an error.
+// The total size of a transaction's replies is limited. Beyond the limit, the transaction is refused.
 func TestMulti_LongReplies(t *testing.T) {
 	needs.Speed(t)
 	v := connect(t, cluster(t).addr("linux"))
 	long := strings.Repeat("x", 1_000_000)
 	v.send(fmt.Sprintf("*5\r\n$4\r\nMSET\r\n$2\r\nl1\r\n$%d\r\n%s\r\n$2\r\nm1\r\n$1\r\n1\r\n", len(long), long))
 	v.reply()
-	for _, c := range []struct{ command, want string }{
-		{"GET l1", "-TOOLARGE the replies of a transaction"},
-		{"MGET" + strings.Repeat(" l1", 20), "-TOOLARGE the replies of a transaction"},
-		{"MGET l1 m1", "*20\r\n*2\r\n$1000000\r\n"},
-	} {
-		v.send("MULTI\r\n" + strings.Repeat(c.command+"\r\n", 20) + "EXEC\r\n")
-		for range 21 {
-			v.reply()
-		}
-		got := v.reply()
-		if !strings.HasPrefix(got, c.want) || len(got) > 17_000_000 {
-			t.Errorf("%.20s: unexpected reply %.100q of %d bytes", c.command, got, len(got))
-		}
-		if c.command == "MGET l1 m1" && strings.Count(got, "-TOOLARGE ") != 4 {
-			t.Errorf("%d replies were too large, want 4", strings.Count(got, "-TOOLARGE "))
-		}
+	for _, command := range []string{"GET l1", "MGET" + strings.Repeat(" l1", 20), "MGET l1 m1"} {
+		v.wantExec("-TOOLARGE the replies of a transaction", append(slices.Repeat([]string{command}, 20), "INCR m1")...)
 	}
 	v.want("GET m1", "$1\r\n1\r\n")
 }

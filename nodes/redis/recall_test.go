@@ -3,7 +3,6 @@ package redis_test
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"slices"
 	"strings"
 	"sync"
@@ -239,8 +238,7 @@ func TestDelegate_ScriptIsNotRecalled(t *testing.T) {
 	script.want("GET l1", "$1\r\n1\r\n")
 }
 
-// A command whose values are too long to be locked is executed in steps. A recall could refuse only some of those, so
-// the coordinator hands the command back.
+// A command whose values are too long to be locked is refused. A recall could refuse only some of its steps.
 func TestDelegate_RecallableTransactionIsNotSplit(t *testing.T) {
 	t.Parallel()
 	c := newFreezingCluster(t)
@@ -256,12 +254,10 @@ func TestDelegate_RecallableTransactionIsNotSplit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if reply, err := c.servers["android"].Execute("linux", message, nil); !errors.Is(err, events.ErrRefused) {
-		t.Errorf("Execute() = %q, %v; want a refusal", reply, err)
+	if reply, err := c.servers["android"].Execute("linux", message, nil); !bytes.Contains(reply, []byte("\n-TOOLARGE ")) {
+		t.Errorf("Execute() = %q, %v; want TOOLARGE", reply, err)
 	}
-
-	// The client's node executes it instead.
-	c.connect("l").want("RENAMENX l m", ":1\r\n")
+	c.connect("l").wantPipeline("EXISTS l => :1", "EXISTS m => :0")
 }
 
 // A coordinator refuses a transaction whose key has a ballot above the recall's cutoff, as a busy key has after a slow

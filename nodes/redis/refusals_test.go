@@ -110,14 +110,17 @@ func TestRefusals_OfKeysWithSeveralOwners(t *testing.T) {
 	v.wantPipeline(
 		"SET l 1 => +OK",
 		"RENAME l m => +OK",
-		scriptOnTooManyKeys()+" => -CROSSSLOT",
 		"MULTI => +OK",
 		"SET l 2 => +QUEUED",
 		"HSET mfull b 1 => +QUEUED",
 		"EXEC => -TOOLARGE",
 		"EXISTS l => :0",
 	)
-	wantRefusals(t, s, "linux several-owners EVAL 1", "linux collection-full EXEC mfull 1")
+	wantRefusals(t, s, "linux collection-full EXEC mfull 1")
+
+	s = clusterOf(t, events.EveryMatch)
+	connect(t, s.addr("linux")).wantPipeline("EVAL 'return 1' 2 l m => -CROSSSLOT")
+	wantRefusals(t, s, "linux several-owners EVAL 1")
 }
 
 // A transaction that loses a race runs its commands again.

@@ -12,7 +12,7 @@ import (
 
 // needsTransaction reports whether the command would otherwise handle several keys independently.
 func (c *handler) needsTransaction() bool {
-	return c.data != nil && (c.data.Combine != command.CombineNone || c.name == "LCS")
+	return c.data != nil && (c.data.PerKey || c.name == "LCS")
 }
 
 // atomicVariant returns a handler that runs the command in a transaction.
@@ -24,6 +24,7 @@ func (c *handler) atomicVariant() *handler {
 		if err := s.executeAtomically(call); !needsSeparateKeys(call, err) {
 			return err
 		}
+		call.cmd = c.sliced()
 		return s.execute(call)
 	}
 	return &atomic
@@ -41,7 +42,7 @@ func (s *session) isAtomic(c *call) bool {
 		return true
 	}
 	// An invalid command is refused without reading any key.
-	return len(keys) > 1 && c.cmd.data.CheckEntries(c.Args) == nil && s.server.txns.CanCommit(keys)
+	return len(keys) > 1 && c.cmd.data.CheckEntries(c.Args) == nil
 }
 
 // executeAtomically is like [executor.execute], in a transaction on the keys of c.
@@ -49,11 +50,17 @@ func (x *executor) executeAtomically(c *call) error {
 	return x.atomically(*c, c.keys(), func() error { return x.execute(c) })
 }
 
-// needsSeparateKeys reports whether the transaction for c has failed without effect, for a reason that does not stop a
-// request for one key. A client must be able to replace a damaged value, and to free a full disk, where no key can be
-// locked.
+// needsSeparateKeys reports whether the transaction for c has failed without effect, and [handler.sliced] must take
+// over:
+//
+//   - A client must be able to delete a damaged value, and to free a full disk, where no key can be locked.
+//   - A read may be too large to hold in memory. It then fails instead if its keys change meanwhile.
 func needsSeparateKeys(c *call, err error) bool {
-	isDelete := c.cmd.write && c.cmd.keys == command.AllKeys
-	return errors.Is(err, events.ErrTooLarge) || errors.Is(err, events.ErrCorrupt) ||
-		isDelete && errors.Is(err, events.ErrReadOnly)
+	switch {
+	case c.cmd.keys != command.AllKeys:
+		return false
+	case c.cmd.write:
+		return errors.Is(err, events.ErrCorrupt) || errors.Is(err, events.ErrReadOnly)
+	}
+	return errors.Is(err, events.ErrTooLarge)
 }

@@ -112,44 +112,76 @@ func TestSeveralKeys_BusyKeys(t *testing.T) {
 	}
 }
 
-// Values that exceed the limits of a transaction are handled key by key, on the client's node.
+// A read of any size succeeds on quiet keys. A write that does not fit into a transaction is refused.
 func TestSeveralKeys_LargeValues(t *testing.T) {
 	t.Parallel()
 	atOneAndThreeCopies(t, "large", func(t *testing.T, s *servers) {
-		large := strings.Repeat("x", events.MaxValue)
+		large := strings.Repeat("x", events.MaxValue-1000)
 		v := connect(t, s.addr("linux"))
-		for range 2 {
-			v.send(command("MSET", "a", large, "m", large))
-			if got := v.reply(); got != "+OK\r\n" {
-				t.Fatalf("MSET = %.80q", got)
+		for _, want := range []string{"+OK", "-TOOLARGE"} {
+			v.send(command("MSET", "a", large, "m", large, "l", want))
+			if got := v.reply(); !strings.HasPrefix(got, want) {
+				t.Fatalf("MSET = %.80q, want %s", got, want)
 			}
 		}
+		v.want("GET l", "$3\r\n+OK\r\n")
 
 		if got := valuesOf(v.do("MGET" + strings.Repeat(" a m", 9))); !slices.Equal(got, slices.Repeat([]string{large}, 18)) {
 			t.Errorf("MGET has returned %d values, or wrong ones", len(got))
 		}
-		v.want("EXISTS a m l", ":2\r\n")
-		v.want("DEL a m l", ":2\r\n")
+		v.want("EXISTS a m l2", ":2\r\n")
+		v.want("DEL a m l2", ":2\r\n")
 	})
 }
 
-// Keys that no transaction covers are written separately. A read still covers them.
-func TestSeveralKeys_TooManyForATransaction(t *testing.T) {
+// An MGET that is too large for a transaction returns no value that was written after it began to reply.
+func TestSeveralKeys_LargeReadBesideAWriter(t *testing.T) {
 	t.Parallel()
-	var keys []string
-	for i := range txn.MaxAcrossOwners {
-		keys = append(keys, fmt.Sprint("l", i), fmt.Sprint("m", i))
-	}
-	keys = keys[:txn.MaxAcrossOwners+1]
+	s := cluster(t)
+	v, writer := connect(t, s.addr("linux")), connect(t, s.addr("mac"))
+	writer.want("SETRANGE l 999999 x", ":1000000\r\n")
+	writer.want("MSET m1 1 m2 1", "+OK\r\n")
 
+	// The node cannot read the last keys before the client has taken most of the values.
+	v.send("MGET m1" + strings.Repeat(" l", 40) + strings.Repeat(" a", 1100) + " m2\r\n")
+	if _, err := v.in.Peek(1); err != nil {
+		t.Fatal(err)
+	}
+	writer.want("MSET m1 2 m2 2", "+OK\r\n")
+
+	got := v.reply()
+	if !strings.HasPrefix(got, "*1142\r\n$1\r\n1\r\n") || strings.Count(got, "\n-TRYAGAIN a key changed") != 1 {
+		t.Errorf("MGET = %.20q ... %q, want the old value of m1 and an error for m2", got, got[len(got)-150:])
+	}
+}
+
+// A command on thousands of keys is one transaction too.
+func TestSeveralKeys_ManyKeys(t *testing.T) {
+	t.Parallel()
+	keys := strings.Join(slices.Concat(numbered("l%d", 600), numbered("m%d", 600)), " ")
 	s := cluster(t)
 	v := connect(t, s.addr("mac"))
-	v.want("MSET "+strings.Join(keys, " v ")+" v", "+OK\r\n")
-	v.want("EXISTS "+strings.Join(keys, " "), fmt.Sprintf(":%d\r\n", len(keys)))
+	v.want("MSET "+strings.ReplaceAll(keys, " ", " v ")+" v", "+OK\r\n")
+	v.want("EXISTS "+keys, ":1200\r\n")
 
 	s.Stop("linux")
-	v.wantPipeline("DEL " + strings.Join(keys, " ") + " => -OWNEROFFLINE")
-	v.want("EXISTS m0 m1", ":0\r\n")
+	v.wantPipeline("DEL "+keys+" => -OWNEROFFLINE", "EXISTS m0 m599 => :2")
+}
+
+// A write on more keys than a transaction may have is refused. A read is not.
+func TestSeveralKeys_TooManyForATransaction(t *testing.T) {
+	needs.Speed(t)
+	t.Parallel()
+	keys := numbered("m%d", txn.MaxKeys+1)
+	v := connect(t, cluster(t).addr("mac"))
+	v.want("SET m0 v", "+OK\r\n")
+	for name, want := range map[string]string{"DEL": "-TOOLARGE a transaction or a script may have", "EXISTS": ":1\r\n"} {
+		v.send(command(append([]string{name}, keys...)...))
+		if got := v.reply(); !strings.HasPrefix(got, want) {
+			t.Errorf("%s = %q, want %q", name, got, want)
+		}
+	}
+	v.want("GET m0", "$1\r\nv\r\n")
 }
 
 // At level one, the commands need no quorum.
@@ -213,7 +245,9 @@ func TestSeveralKeys_FaultyDisk(t *testing.T) {
 	c.Nodes["linux"] = node
 	v := connect(t, serve(t, c, redistest.Options{}).addr("mac"))
 
-	v.wantPipeline("MGET a l-damaged => -CORRUPT")
+	v.wantPipeline("SET a 0 => +OK", "MGET a l-damaged => -CORRUPT", "MSET a 1 l-damaged 1 => -CORRUPT")
+	v.want("DEL a l-damaged", ":1\r\n")
+	v.want("SET l-damaged 0", "+OK\r\n")
 	v.want("MSET a 1 l-damaged 1", "+OK\r\n")
 
 	disk.full.Store(true)

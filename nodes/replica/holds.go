@@ -98,3 +98,31 @@ func (h *Holds) remove(isEnded func(holder) bool) {
 func HoldTimeout(patience, roundTrip time.Duration) time.Duration {
 	return min(patience/2+8*roundTrip, patience)
 }
+
+const (
+	// keysPerPeriod is how many keys a transaction can lock within the ordinary timeouts, with a wide margin.
+	keysPerPeriod = 1024
+	// maxPeriods is enough for as many keys as a primary can name.
+	maxPeriods = 32
+)
+
+// Periods returns the factor by which the timeouts of a transaction grow with the number of its keys.
+func Periods(keys int) int { return min(1+keys/keysPerPeriod, maxPeriods) }
+
+// ExpireHold calls expire when the hold that r has requested is over. That is after one period for most transactions.
+// The further [Periods] of a larger one end early if a node is lost, which may be the holder's.
+func (n *Node) ExpireHold(r *events.Request, period time.Duration, after func(time.Duration, func()), expire func()) {
+	begun := n.Clock.Now()
+	left := Periods(int(r.Keys))
+
+	var endPeriod func()
+	endPeriod = func() {
+		left--
+		if left > 0 && !n.members.LostSince(begun, n.Clock.Now()) {
+			after(period, endPeriod)
+			return
+		}
+		expire()
+	}
+	after(period, endPeriod)
+}

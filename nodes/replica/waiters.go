@@ -175,12 +175,14 @@ func (ws *waiters) hold(r *events.Request) {
 
 	q := ws.queueOf(r.Key)
 	expire := q.holds.Begin(r)
-	(*ws.resolver.Load()).Schedule(lasts, func() {
+	ws.node.ExpireHold(r, lasts, (*ws.resolver.Load()).Schedule, func() {
 		ws.mu.Lock()
 		defer ws.mu.Unlock()
 		expire()
 		if len(q.waiting) > 0 {
 			ws.wakeLocked(q)
+		} else {
+			ws.pollOrDrop(q)
 		}
 	})
 }
@@ -238,6 +240,9 @@ func (ws *waiters) keep(b *writeBatch, i int) {
 			q := ws.queueOf(key)
 			q.waiting = append(q.waiting, w)
 			w.queues = append(w.queues, q)
+			if len(q.waiting) == 1 {
+				ws.wakeLocked(q) // a request that waits for a node which is down fails at once
+			}
 		}
 	}
 	b.waiters = append(b.waiters, w)
@@ -251,7 +256,6 @@ func (ws *waiters) queueOf(key []byte) *waitQueue {
 		q = &waitQueue{key: slices.Clone(key)}
 		ws.queues[string(key)] = q
 		ws.keys.Add(1)
-		ws.wakeLocked(q) // a request that waits for a node which is down fails at once
 	}
 	return q
 }
@@ -359,8 +363,9 @@ func (ws *waiters) check(q *waitQueue) {
 // pollOrDrop schedules the next check of q, or drops q if it has no use any more. The caller holds mu.
 func (ws *waiters) pollOrDrop(q *waitQueue) {
 	switch {
-	case len(q.waiting) > 0 || q.holds.Any():
+	case len(q.waiting) > 0:
 		ws.checkAfter(PollBlocked, q, &q.polling)
+	case q.holds.Any(): // the end of the hold drops q
 	case ws.queues[string(q.key)] == q:
 		delete(ws.queues, string(q.key))
 		ws.keys.Add(-1)

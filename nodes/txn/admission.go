@@ -30,7 +30,7 @@ const (
 	minWideKeys = 33
 	// wideKeysPerStep is how many keys are admitted at once for each stepTime that a write takes. Transactions that
 	// wait for a far quorum or a slow disk leave the processors idle.
-	wideKeysPerStep = 2 * MaxAcrossOwners
+	wideKeysPerStep = 2 * MaxGroupKeys
 	stepTime        = 10 * time.Millisecond
 	// maxTurn ends the turn of a transaction that waits for a locked key, so that it does not hold up the others.
 	maxTurn = time.Second
@@ -50,7 +50,7 @@ func (m *Manager) admit(t *Txn) (end func(), err error) {
 	}
 
 	ticket := &ticket{
-		keys:    min(keys, MaxAcrossOwners), // a commit locks no more at a time
+		keys:    min(keys, MaxGroupKeys), // a commit locks no more at a time
 		limit:   wideKeysPerStep * int(1+m.writeTime(t.Keys[0])/stepTime),
 		granted: make(chan struct{}),
 	}

@@ -70,6 +70,7 @@ func (a *attempts) requestHolds() (map[string]events.Answer, error) {
 		r := paxos.HoldKey(key)
 		r.Shared = a.readOnly || a.onlyRead[string(key)]
 		r.Head = a.omitsValues
+		r.Keys = int32(len(a.held))
 		r.Limit = max(1, maxBytesWithHolds/len(a.held))
 		return r
 	}
@@ -121,7 +122,8 @@ func (h *holdAnswers) take() (map[string]events.Answer, error) {
 
 // holdTimeout returns how long a hold lasts at most.
 func (a *attempts) holdTimeout() time.Duration {
-	return replica.HoldTimeout(a.node.IntentPatience(), a.node.Members().MaxDistance(a.node.Clock.Now()))
+	period := replica.HoldTimeout(a.node.IntentPatience(), a.node.Members().MaxDistance(a.node.Clock.Now()))
+	return time.Duration(replica.Periods(len(a.held))) * period
 }
 
 // endHolds ends the holds of an attempt with the given outcome, except on the keys that it has written.
@@ -134,12 +136,13 @@ func (a *attempts) endHolds(entries map[string]*entry, outcome error) {
 		a.held = slices.DeleteFunc(slices.Clone(a.held), isWritten)
 	}
 
+	timeout := a.holdTimeout()
 	ended := a.sendToHeld(paxos.EndHold, 0, func([]byte, events.Answer, error) {}) // after a failure, the hold expires
 	a.held = nil
 
 	// Another attempt follows a conflict, and a late request would end the hold of that one.
 	if errors.Is(outcome, coordinator.ErrConflict) {
-		a.coordinator.Await(ended, a.holdTimeout()/2)
+		a.coordinator.Await(ended, timeout/2)
 	}
 }
 

@@ -480,3 +480,46 @@ func TestReadOnly_LevelAll(t *testing.T) {
 		f.wantResult(s, events.ErrOwnerOffline)
 	})
 }
+
+// The hold of a transaction with thousands of keys lasts longer, and still ends by itself.
+func TestHold_GrowsWithTheKeys(t *testing.T) {
+	atOneAndThreeCopies(t, "", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		r := paxos.HoldKey([]byte("m"))
+		r.Priority = f.node.Clock.Next()
+		r.Keys = 2500
+		f.send(r)
+
+		begun := time.Now()
+		f.mustDo("set m 1")
+		period := replica.HoldTimeout(f.node.IntentPatience(), 0)
+		if took := time.Since(begun); took < 3*period || took >= 4*period {
+			t.Errorf("the write has waited %v, want three times %v", took, period)
+		}
+	})
+}
+
+// A transaction with thousands of keys outlasts the ordinary timeouts, and a writer that is faster than it.
+func TestHold_LargeTransaction(t *testing.T) {
+	atOneAndThreeCopies(t, "", func(t *testing.T, f *fixture) {
+		f.RunClock()
+		s := f.script("add m 1")
+		s.Add(keys(numbered("l", 3000))...)
+		var writers sync.WaitGroup
+		s.then = func(*View) error {
+			writers.Go(func() { f.mustDo("add m 10") })
+			time.Sleep(f.coordinator.DefaultTimeout() * 6 / 10)
+			if s.attempts == 1 {
+				time.Sleep(f.coordinator.DefaultTimeout())
+			}
+			return nil
+		}
+		f.run(s)
+		writers.Wait()
+
+		f.wantResult(s, nil)
+		if got := f.plain("get m"); got != "21" || s.attempts != 2 {
+			t.Errorf("m is %q after %d attempts, want 21 after 2", got, s.attempts)
+		}
+	})
+}

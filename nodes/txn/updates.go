@@ -37,9 +37,9 @@ func (m *Manager) NewCommit(entries []events.Request) (*Commit, error) {
 
 	c := newCommit(keys, entries)
 	switch {
-	case len(keys.Keys)+c.Includes > MaxAcrossOwners:
+	case len(keys.Keys)+c.Includes > events.MaxEntries:
 		return nil, fmt.Errorf("%w: a commit may have %d keys, including the counters of its logs",
-			events.ErrTooLarge, MaxAcrossOwners)
+			events.ErrTooLarge, events.MaxEntries)
 	case !m.CanCommit(keys.Keys), c.Includes > 0 && !m.HasIntents():
 		return nil, errNotAtomic
 	}

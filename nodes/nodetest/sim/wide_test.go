@@ -43,7 +43,7 @@ func (s *scenario) startWide(name string, keys int, takes time.Duration) *wideTr
 // startAllWide starts n transactions of the largest size.
 func (s *scenario) startAllWide(n int, takes time.Duration) (all []*wideTransaction) {
 	for i := range n {
-		all = append(all, s.startWide(fmt.Sprint(i), txn.MaxAcrossOwners, takes))
+		all = append(all, s.startWide(fmt.Sprint(i), txn.MaxGroupKeys, takes))
 	}
 	return all
 }
@@ -106,7 +106,7 @@ func TestScenario_WaitForTurnIsLimited(t *testing.T) {
 		t.Errorf("the last has begun at %v, and has ended with %v; want ErrBusy before it begins", last.begun, last.err)
 	}
 
-	next := s.startWide("next", txn.MaxAcrossOwners, time.Millisecond)
+	next := s.startWide("next", txn.MaxGroupKeys, time.Millisecond)
 	s.run(s.now + 900*time.Millisecond)
 	if next.err != nil {
 		t.Errorf("a later transaction: %v", next.err)

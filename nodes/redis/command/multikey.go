@@ -3,33 +3,24 @@ package command
 import (
 	"bytes"
 	"cmp"
-	"errors"
 	"slices"
 	"strings"
 
 	"dht/events"
 )
 
-// This file has the commands whose result depends on several keys, such as MSETNX, COPY and RENAMENX. Their keys cannot
-// always be in one transaction, so each command also works without one; see [atomicIfPossible]. The second half of the
-// file executes commands with very many keys a slice at a time.
+// This file has the commands whose result depends on several keys, such as MSETNX, COPY and RENAMENX. At every-match
+// their keys cannot be in one transaction, so each command also works without one; see [inTransaction].
 
-// atomicIfPossible wraps a command whose result depends on several keys. It runs the command in a transaction if
-// the keys can change together and the values fit. Otherwise each key changes atomically by itself, and other clients
-// may see intermediate states.
-func atomicIfPossible(reply func(*Env, *Call) error) func(*Env, *Call) error {
+// inTransaction wraps a command whose result depends on several keys, so that it runs in a transaction. At every-match
+// each key instead changes atomically by itself, and other clients may see intermediate states.
+func inTransaction(reply func(*Env, *Call) error) func(*Env, *Call) error {
 	return func(env *Env, c *Call) error {
 		keys := c.Command.Keys.List(c.Args)
-		// Start no transaction if one is running already, or if the keys cannot commit together.
-		if env.View() != nil || !env.Txns.CanCommit(keys) {
+		if !env.Txns.CanCommit(keys) {
 			return reply(env, c)
 		}
-
-		err := env.Executor.Atomically(c, keys, func() error { return reply(env, c) })
-		if errors.Is(err, events.ErrTooLarge) {
-			return reply(env, c)
-		}
-		return err
+		return env.Executor.Atomically(c, keys, func() error { return reply(env, c) })
 	}
 }
 
@@ -179,111 +170,4 @@ func replyRenameNX(env *Env, c *Call) error {
 			return cmp.Or(err, undoErr)
 		}
 	}
-}
-
-// MaxArgs is how many arguments a command may have before it must be [Command.Sliced].
-const MaxArgs = 1024
-
-// Sliced returns a variant that handles MaxArgs arguments at a time, so that it needs little more memory than its
-// arguments, and does not crowd out other clients at a node. It returns c if there is no such variant.
-func (c *Command) Sliced() *Command {
-	switch {
-	case c.Begin == nil: // it submits its own requests, and limits them itself
-	case c.Name == "MGET":
-		return &Command{Name: c.Name, Barrier: true, Reply: replySlicedValues}
-	case c.Keys == AllKeys, c.Keys == PairKeys:
-		return &Command{Name: c.Name, Barrier: true,
-			Reply: func(env *Env, whole *Call) error { return env.replySliced(c, whole) }}
-	}
-	return c
-}
-
-// replySliced executes DEL, EXISTS, MSET or the like slice by slice. It checks all arguments of a write first, so that
-// an invalid one changes nothing.
-func (env *Env) replySliced(cmd *Command, whole *Call) error {
-	if cmd.Write {
-		if err := cmd.CheckEntries(whole.Args); err != nil {
-			return err
-		}
-	}
-
-	// The reply is the number of keys that were found or deleted. MSET replies OK instead.
-	counted := events.StatusFound
-	if cmd.Write {
-		counted = events.StatusDeleted
-	}
-
-	count := int64(0)
-	err := env.eachSlice(cmd, whole, func(part *Call) error {
-		answers, err := env.outcomes(part)
-		for _, a := range answers {
-			if a.Status == counted {
-				count++
-			}
-		}
-		return err
-	})
-
-	switch {
-	case err != nil:
-		return err
-	case cmd.Name == "MSET":
-		env.Out.Simple("OK")
-	default:
-		env.Out.Int(count)
-	}
-	return nil
-}
-
-// replySlicedValues is MGET for very many keys. It first checks all keys without their values, because once the array
-// has begun, an error can only be reported as an element.
-func replySlicedValues(env *Env, whole *Call) error {
-	heads := &Command{Name: whole.Command.Name, Begin: beginHead, Keys: AllKeys}
-	err := env.eachSlice(heads, whole, func(part *Call) error {
-		_, err := env.outcomes(part)
-		return err
-	})
-	if err != nil {
-		return err
-	}
-
-	env.Out.Array(len(whole.Args) - 1)
-	values := &Command{Name: whole.Command.Name, Begin: beginGet, Keys: AllKeys}
-	return env.eachSlice(values, whole, func(part *Call) error {
-		for i := range part.N {
-			env.writeElement(part.First + i)
-		}
-		return nil
-	})
-}
-
-// writeElement writes the value or the error of request i as an array element, and releases the value.
-func (env *Env) writeElement(i int) {
-	a, err := env.Outcome(i)
-	if err != nil {
-		env.Out.Error(ErrorText(err))
-	} else {
-		env.writeValue(a)
-	}
-	env.Keyspace.ReleaseValues(i, i+1)
-	_ = env.Executor.FlushIfFull()
-}
-
-// eachSlice submits cmd for MaxArgs arguments at a time, and calls done when each slice has completed.
-func (env *Env) eachSlice(cmd *Command, whole *Call, done func(*Call) error) error {
-	defer env.Keyspace.Reset()
-	for from := 1; from < len(whole.Args) && !env.Executor.Disconnected(); from += MaxArgs {
-		env.Keyspace.Reset()
-		part := Call{Command: cmd, Args: append([][]byte{whole.Args[0]},
-			whole.Args[from:min(from+MaxArgs, len(whole.Args))]...)}
-		if err := cmd.Begin(env, &part); err != nil {
-			return err
-		}
-		part.N = env.Keyspace.Len()
-		env.Keyspace.Wait()
-		if err := done(&part); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -153,7 +153,7 @@ const maxCombinedBytes = 16 << 20
 // replyCombined returns the implementation of a command that starts with its first set, and applies combine to each
 // of the others.
 func replyCombined(combine func(result, next *collection.Collection)) func(*Env, *Call) error {
-	return atomicIfPossible(func(env *Env, c *Call) error {
+	return inTransaction(func(env *Env, c *Call) error {
 		defer env.Keyspace.Reset()
 		result := collection.New(collection.Set)
 		size := 0

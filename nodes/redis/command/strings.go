@@ -67,7 +67,8 @@ func replyValues(env *Env, c *Call) error {
 	env.Out.Array(len(answers))
 	for i, a := range answers {
 		if env.Keyspace.ValueOmitted(c.First + i) {
-			env.writeElement(c.First + i)
+			a, err := env.Outcome(c.First + i)
+			env.writeElement(c.First+i, a, err)
 			continue
 		}
 		env.writeValue(a)

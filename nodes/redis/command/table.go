@@ -30,10 +30,10 @@ func Strings() []Command {
 			Help: "key1 key2 [LEN] [IDX] [MINMATCHLEN len] [WITHMATCHLEN]\n" +
 				"Return the longest common subsequence of two values."},
 		{Name: "MGET", Arity: -2, Begin: beginGet, Reply: replyValues, Keys: AllKeys, Since: "1.0.0",
-			Combine: CombineArray, Help: "key [key ...]\nReturn the values of keys."},
+			PerKey: true, Help: "key [key ...]\nReturn the values of keys."},
 		{Name: "MSET", Arity: -3, Begin: beginMSet, Reply: replyStored, Write: true, Keys: PairKeys, Since: "1.0.1",
-			Combine: CombineFirst, Help: "key value [key value ...]\nStore several values."},
-		{Name: "MSETNX", Arity: -3, Barrier: true, Reply: atomicIfPossible(replyMSetNX), Write: true, Keys: PairKeys,
+			PerKey: true, Help: "key value [key value ...]\nStore several values."},
+		{Name: "MSETNX", Arity: -3, Barrier: true, Reply: inTransaction(replyMSetNX), Write: true, Keys: PairKeys,
 			Since: "1.0.1",
 			Help:  "key value [key value ...]\nStore several values, unless any of the keys exists."},
 		{Name: "PSETEX", Arity: 4, Begin: beginSetEx, Reply: replyStored, Write: true, Keys: OneKey, Since: "2.6.0",
@@ -58,24 +58,24 @@ func Strings() []Command {
 // Generic returns the commands for keys of any type, except listings.
 func Generic() []Command {
 	return []Command{
-		{Name: "COPY", Arity: -3, Barrier: true, Reply: atomicIfPossible(replyCopy), Write: true, Keys: TwoKeys,
+		{Name: "COPY", Arity: -3, Barrier: true, Reply: inTransaction(replyCopy), Write: true, Keys: TwoKeys,
 			Since: "6.2.0",
 			Help:  "source destination [DB destination-db] [REPLACE]\nCopy a value to another key."},
 		{Name: "DEL", Arity: -2, Begin: beginDelete, Reply: replyDeleted, Write: true, Keys: AllKeys, Since: "1.0.0",
-			Combine: CombineSum, Help: "key [key ...]\nDelete keys."},
+			PerKey: true, Help: "key [key ...]\nDelete keys."},
 		{Name: "EXISTS", Arity: -2, Begin: beginHead, Reply: replyExists, Keys: AllKeys, Since: "1.0.0",
-			Combine: CombineSum, Help: "key [key ...]\nCount which of the keys exist."},
+			PerKey: true, Help: "key [key ...]\nCount which of the keys exist."},
 		{Name: "RENAME", Arity: 3, Begin: beginRename, Reply: replyRename, Write: true, Keys: TwoKeys, Since: "1.0.0",
 			Help: "key newkey\nRename a key."},
-		{Name: "RENAMENX", Arity: 3, Barrier: true, Reply: atomicIfPossible(replyRenameNX), Write: true, Keys: TwoKeys,
+		{Name: "RENAMENX", Arity: 3, Barrier: true, Reply: inTransaction(replyRenameNX), Write: true, Keys: TwoKeys,
 			Since: "1.0.0",
 			Help:  "key newkey\nRename a key, unless the new key exists."},
 		{Name: "TOUCH", Arity: -2, Begin: beginHead, Reply: replyExists, Keys: AllKeys, Since: "3.2.1",
-			Combine: CombineSum, Help: "key [key ...]\nCount which of the keys exist."},
+			PerKey: true, Help: "key [key ...]\nCount which of the keys exist."},
 		{Name: "TYPE", Arity: 2, Begin: beginGet, Reply: replyType, Keys: OneKey, Since: "1.0.0",
 			Help: "key\nReturn the type of a key: string, hash, set, zset or none."},
 		{Name: "UNLINK", Arity: -2, Begin: beginDelete, Reply: replyDeleted, Write: true, Keys: AllKeys, Since: "4.0.0",
-			Combine: CombineSum, Help: "key [key ...]\nDelete keys."},
+			PerKey: true, Help: "key [key ...]\nDelete keys."},
 	}
 }
 
