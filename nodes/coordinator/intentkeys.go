@@ -120,7 +120,7 @@ func (k intentKeys) release(in *keyIntent, committed bool, done func(error)) {
 }
 
 // maxParallelKeys limits the concurrent requests of a transaction.
-const maxParallelKeys = 256
+const maxParallelKeys = 1024
 
 // forEach runs n tasks in groups of maxParallelKeys, and calls done with the first error. It starts no further group
 // after an error. The requests of a group share messages.

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"dht/events"
+	"dht/nodes/peers"
 )
 
 // Gets of several keys are a snapshot if all their values were current at one moment. A second quorum read shows that,
@@ -14,11 +15,19 @@ import (
 //  3. The two owners agree on every key.
 //
 // At the moment of step 2, a quorum holds each record. A newer record that was chosen by then would be on one of them.
+//
+// An owner reads a longer message in parts, from first to last. The gets are then no snapshot, but have taken effect in
+// their order.
 
 // GetTogether calls get, which must reset b, submit a get for each of keys, and read the outcomes. It reports whether
-// those are a snapshot. If not, they are ordinary outcomes.
-func (b *Batch) GetTogether(keys [][]byte, get func()) (isSnapshot bool) {
-	if len(keys) < 2 || len(keys) > events.MaxAtomicReads || !b.coord.Node.Map().Copies().Replicated() {
+// those are a snapshot or, if orderSuffices is set, have at least taken effect in the order of keys. If not, they are
+// ordinary outcomes.
+func (b *Batch) GetTogether(keys [][]byte, orderSuffices bool, get func()) (isConsistent bool) {
+	limit := events.MaxAtomicReads
+	if orderSuffices {
+		limit = peers.MaxRequests
+	}
+	if len(keys) < 2 || len(keys) > limit || !b.coord.Node.Map().Copies().Replicated() {
 		get()
 		return false
 	}

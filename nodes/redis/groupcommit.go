@@ -11,7 +11,7 @@ import (
 
 // groupCommitter commits the transactions of a pipeline together. A write to a collection, a script and a MULTI block
 // are each a transaction, which must be complete before the next command begins. One at a time, they would limit a
-// connection to a few hundred commands a second. The same applies to the ordered writes of writeorder.go.
+// connection to a few hundred commands a second. The same applies to the ordered commands of order.go.
 //
 // From the first such command on, the group committer holds back the commands that have already arrived. It then runs
 // consecutive ones as one transaction where that is cheaper, and passes the others to the ordinary pipeline.
@@ -47,16 +47,22 @@ func (g *groupCommitter) hold(c *call) bool {
 		return false
 	}
 
+	// A transaction must be tracked by itself, and so must a read that follows CLIENT CACHING.
+	if s.tracker != nil && (!s.isOrdered(c) || s.tracker.hint != cachingDefault) {
+		return false
+	}
+
 	h := heldCall{call: *c}
 	switch {
 	case c.err != nil, c.cmd.name == "QUEUED":
 		// The reply is known already, and only has to keep its place.
 	case c.cmd.name == "MULTI" && s.block == nil:
 		// The next commands must be queued, so the block opens now. Only the reply is held.
-		s.block = &multiBlock{database: s.database}
+		s.openBlock()
 		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
-	// The EXEC takes the queued block with it, so that the next held commands are outside MULTI again.
-	case c.cmd.name == "EXEC" && len(c.Args) == 1 && g.canGroupBlock(s.block):
+	// The EXEC takes the queued block with it, so that the next held commands are outside MULTI again. A
+	// group must not fail for a watched key.
+	case c.cmd.name == "EXEC" && len(c.Args) == 1 && len(s.watched) == 0 && g.canGroupBlock(s.block):
 		h.block = s.block
 		h.unit = h.block.calls
 		s.block = nil
@@ -67,16 +73,10 @@ func (g *groupCommitter) hold(c *call) bool {
 	}
 
 	g.held = append(g.held, h)
-	// Once a pipeline proves long, its plain writes have no reason to wait.
-	provesLong := s.plainWrites > maxOrderedWrites && s.isPlainWrite(&g.held[0].call) && !g.holdsTransaction()
-	if len(g.held) == maxHeld || provesLong {
+	if len(g.held) == maxHeld {
 		g.run()
 	}
 	return true
-}
-
-func (g *groupCommitter) holdsTransaction() bool {
-	return slices.ContainsFunc(g.held, func(h heldCall) bool { return h.err == nil && g.session.needsBarrier(h.cmd) })
 }
 
 // mayBeginWith reports whether holding may begin with c. That pays only if later commands may have to wait for c, and
@@ -87,14 +87,11 @@ func (g *groupCommitter) mayBeginWith(c *call) bool {
 	switch {
 	case c.err != nil || !s.in.Partial():
 		return false
-	case !s.needsBarrier(c.cmd) && !s.isOrderedWrite(c):
+	case !s.needsBarrier(c.cmd) && !s.isOrdered(c):
 		return false
-	case s.subscriber != nil || s.monitor != nil || s.mute != muteNone:
-		// Messages are pushed between the replies to a client that subscribes, tracks keys (both have a subscriber) or
-		// monitors. A muted client has turned replies off.
+	case s.monitor != nil, s.mute == muteNext: // each reply must be written or skipped by itself
 		return false
-	case s.env.Level == events.LevelOne || len(s.watched) > 0:
-		// A group needs a quorum, and must not fail for a watched key.
+	case s.env.Level == events.LevelOne: // a group needs a quorum
 		return false
 	}
 
@@ -170,6 +167,12 @@ func (g *groupCommitter) commit(group []heldCall) bool {
 		}
 	}
 
+	if s.tracker != nil {
+		for i := range t.calls {
+			s.trackBeforeCommand(&t.calls[i])
+		}
+	}
+
 	// Execute the group, here or on the node that coordinates its keys.
 	begun := s.startTiming()
 	replies, err := s.capture(s.out.Empty(), func() error {
@@ -180,6 +183,7 @@ func (g *groupCommitter) commit(group []heldCall) bool {
 		return false
 	}
 	g.planner.succeeded()
+	s.invalidateWritten()
 	recordTiming(begun, t.calls)
 
 	// Any other error, such as an unknown outcome, is the reply of every unit.

@@ -3,6 +3,7 @@ package redis_test
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -252,7 +253,7 @@ func TestGroupCommit_NotWhileMuted(t *testing.T) {
 	}
 }
 
-func TestGroupCommit_NotWhileTracking(t *testing.T) {
+func TestGroupCommit_NoTransactionsWhileTracking(t *testing.T) {
 	t.Parallel()
 	const want = ". . !l ."
 	if got := clientWithoutFeed(t, "").transcript("HSET l f 1", "HGET l f", "HSET l f 2"); got != want {
@@ -280,5 +281,24 @@ func TestGroupCommit_KeepsMessagesAndNotifications(t *testing.T) {
 				t.Fatalf("got the message %q, want %q", got, want)
 			}
 		}
+	}
+}
+
+// The plain commands of a client that tracks keys are grouped, and each invalidation still lies between the reply that
+// has filled the cache and the reply to the write.
+func TestGroupCommit_PlainCommandsWhileTracking(t *testing.T) {
+	t.Parallel()
+	keys := spreadKeys(12)
+	var commands []string
+	for _, format := range []string{"GET %s", "SET %s v", "GET %s"} {
+		for _, key := range keys {
+			commands = append(commands, fmt.Sprintf(format, key))
+		}
+	}
+
+	replies := strings.Repeat(". ", len(keys))
+	want := replies + "!" + strings.Join(slices.Sorted(slices.Values(keys)), " !") + " " + replies + replies
+	if got := clientWithoutFeed(t, "").transcript(commands...); got+" " != want {
+		t.Errorf("received %q, want %q", got, want)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"dht/nodes/nodetest/needs"
 )
 
-// A pipeline that reads its own writes does not wait for the disk in between. All its writes reach the store before the
-// first is durable.
+// At level one, a pipeline that reads its own writes does not wait for the disk in between. All its writes reach the
+// store before the first is durable.
 func TestOrder_NoCommitInBetween(t *testing.T) {
 	t.Parallel()
 	const rounds = 40
@@ -41,7 +41,7 @@ func TestOrder_NoCommitInBetween(t *testing.T) {
 				}
 				s, g := gated(t, threshold)
 				v := connect(t, s.addr(entry))
-				v.want("PING", "+PONG\r\n") // so that all of the pipeline is read at once
+				v.want("DHT LEVEL one", "+OK\r\n") // and all of the pipeline is now read at once
 				var text strings.Builder
 				for i := range rounds {
 					if strings.Contains(tt.round, "%") {
