@@ -11,6 +11,7 @@ import (
 	"dht/events/intent"
 	"dht/nodes/coordinator"
 	"dht/nodes/nodetest"
+	"dht/nodes/peers"
 )
 
 // A key whose old and new value do not fit into one intent still commits with the others, whichever message fails.
@@ -57,11 +58,25 @@ func creations(count, length int) (changes []coordinator.Change) {
 func TestCommit_SizeLimits(t *testing.T) {
 	large := strings.Repeat("x", 900_000)
 
-	inNetwork(t, "a large value leaves no room for the names", threeCopies, func(n *network) {
-		n.set(large, "l1")
+	// A value that is only deleted or only created is no reason to make its key the primary.
+	inNetwork(t, "large values leave no room for the names", threeCopies, func(n *network) {
+		nearLimit := strings.Repeat("x", events.MaxValue-2000)
+		n.set(nearLimit, "l1")
 		changes := append(creations(200, 1000), n.change(events.UpdateDelete, "l1", ""))
 		n.begin(changes, events.LevelQuorum).want(nil)
 		n.check("keys", n.stored("l1", string(changes[0].Write.Key)), "none new")
+
+		changes = append(creations(200, 999), n.change(events.UpdateSet, "l1", nearLimit))
+		n.begin(changes, events.LevelQuorum).want(nil)
+		n.check("l1", n.stored("l1"), nearLimit)
+	})
+
+	inNetwork(t, "an old value is too large", threeCopies, func(n *network) {
+		n.set(strings.Repeat("x", events.MaxValue), "l1")
+		changes := append(creations(1, 2), n.change(events.UpdateSet, "l1", "new"))
+		n.inject(nil)
+		n.begin(changes, events.LevelQuorum).want(events.ErrTooLarge)
+		n.check("steps", n.sent(), "")
 	})
 
 	inNetwork(t, "two large values are replaced", threeCopies, func(n *network) {
@@ -102,7 +117,7 @@ func TestResolve_SharesThePrimary(t *testing.T) {
 				n.plant("l1", id, tt.state)
 			}
 			var keys [][]byte
-			for i := range 200 {
+			for i := range 1100 { // more than are resolved at a time
 				keys = append(keys, fmt.Append(nil, "m", i))
 				n.plant(string(keys[i]), id, intent.Pending)
 			}
@@ -112,8 +127,8 @@ func TestResolve_SharesThePrimary(t *testing.T) {
 			deliver(n.next())
 			synctest.Wait()
 
-			if reads := strings.Count(strings.Join(n.steps, ","), "get l1"); reads != 1 {
-				n.t.Errorf("the primary was read %d times, want once", reads)
+			if reads := strings.Count(strings.Join(n.steps, ","), "get l1"); reads > 80 {
+				n.t.Errorf("the primary was read %d times for %d keys", reads, len(keys))
 			}
 			for _, key := range keys {
 				n.check(string(key), n.stored(string(key)), tt.want)
@@ -152,6 +167,49 @@ func TestResolve_SparesALargeTransaction(t *testing.T) {
 			n.resolve("m0001")
 			deliver(m)
 			c.want(tt.err)
+		})
+	}
+}
+
+// A large transaction that has committed needs no more time.
+func TestResolve_LargeCommittedTransaction(t *testing.T) {
+	inNetwork(t, "", nodetest.Three(1, 1), func(n *network) {
+		n.inject(faults{"release": lose})
+		n.begin(creations(3000, 5), events.LevelQuorum).want(nil)
+		n.resolve("m0001")
+		n.check("m0001", n.stored("m0001"), "new")
+	})
+}
+
+// One read is a snapshot only as far as an owner reads at one moment, and is in order only within one message.
+func TestBatch_GetTogether(t *testing.T) {
+	for _, tt := range []struct {
+		keys          int
+		orderSuffices bool
+		want          bool
+	}{
+		{events.MaxAtomicReads, false, true},
+		{events.MaxAtomicReads + 1, false, false},
+		{peers.MaxRequests, true, true},
+		{peers.MaxRequests + 1, true, false},
+	} {
+		inNetwork(t, fmt.Sprint(tt.keys, tt.orderSuffices), threeCopies, func(n *network) {
+			n.allowGuests()
+			var keys [][]byte
+			for i := range tt.keys {
+				keys = append(keys, fmt.Append(nil, "m", i))
+			}
+
+			b := n.batch()
+			got := b.GetTogether(keys, tt.orderSuffices, func() {
+				for _, key := range keys {
+					b.Submit(events.OpGet, events.Request{Key: key})
+				}
+				b.Wait()
+			})
+			if got != tt.want {
+				n.t.Errorf("GetTogether() = %t, want %t", got, tt.want)
+			}
 		})
 	}
 }

@@ -523,3 +523,21 @@ func TestHold_LargeTransaction(t *testing.T) {
 		}
 	})
 }
+
+// The loss of a node, which may be the holder's, ends such a hold after its current period.
+func TestHold_EndsEarlyAfterALoss(t *testing.T) {
+	inCluster(t, "", 1, func(t *testing.T, f *fixture) {
+		r := paxos.HoldKey([]byte("m"))
+		r.Priority = f.node.Clock.Next()
+		r.Keys = 2500
+		f.send(r)
+		f.Lose("android")
+		f.RunClock()
+
+		begun := time.Now()
+		f.mustDo("set m 1")
+		if took := time.Since(begun); took >= 2*replica.HoldTimeout(time.Second, 0) {
+			t.Errorf("the write has waited %v", took)
+		}
+	})
+}
