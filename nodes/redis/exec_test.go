@@ -134,8 +134,8 @@ func TestMulti_Flush(t *testing.T) {
 		v.wantExec("*5 +OK +OK +OK +OK +OK ", "SET a2 1", "SELECT 2", "SET gone 1", "FLUSHDB", "SELECT 0")
 		v.wantPipeline("DBSIZE => :3", "EXISTS redis-db1/kept redis-db2/gone => :1")
 		v.wantExec("*3 +PONG +OK :0 ", "PING", "FLUSHDB", "DBSIZE")
-		v.wantExec("*2 :1 +OK ", "EXISTS redis-db1/kept", "FLUSHALL")
-		v.want("EXISTS redis-db1/kept", ":0\r\n")
+		v.wantExec("*3 :1 +OK +OK ", "EXISTS redis-db1/kept", "FLUSHALL ASYNC", "SET l1 1")
+		v.wantPipeline("EXISTS redis-db1/kept => :0", "EXISTS l1 => :1")
 	}
 }
 

@@ -302,3 +302,15 @@ func TestGroupCommit_PlainCommandsWhileTracking(t *testing.T) {
 		t.Errorf("received %q, want %q", got, want)
 	}
 }
+
+// A read between the writes of a client that tracks keys ends their group. Otherwise the invalidation by the next write
+// would precede the read's reply, which the client would then keep.
+func TestGroupCommit_ReadAmongWritesWhileTracking(t *testing.T) {
+	t.Parallel()
+	writes := numbered("SET m%d v", 20)
+	replies := strings.Repeat(". ", len(writes))
+	got := clientWithoutFeed(t, "").transcript(slices.Concat(writes, []string{"GET l", "SET l v"}, writes)...)
+	if want := replies + ". !l . " + replies; got+" " != want {
+		t.Errorf("received %q, want %q", got, want)
+	}
+}
