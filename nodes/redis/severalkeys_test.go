@@ -173,7 +173,8 @@ func TestSeveralKeys_TooManyForATransaction(t *testing.T) {
 	needs.Speed(t)
 	t.Parallel()
 	keys := numbered("m%d", txn.MaxKeys+1)
-	v := connect(t, cluster(t).addr("mac"))
+	s := cluster(t)
+	v := connect(t, s.addr("mac"))
 	v.want("SET m0 v", "+OK\r\n")
 	for name, want := range map[string]string{"DEL": "-TOOLARGE a transaction or a script may have", "EXISTS": ":1\r\n"} {
 		v.send(command(append([]string{name}, keys...)...))
@@ -182,6 +183,18 @@ func TestSeveralKeys_TooManyForATransaction(t *testing.T) {
 		}
 	}
 	v.want("GET m0", "$1\r\nv\r\n")
+
+	// The read is refused instead of counting half of a transaction.
+	first, last := keys[1], keys[len(keys)-1]
+	keepSending(t, s.addr("mac"), func(round int) []string {
+		return []string{[]string{"MSET " + first + " v " + last + " v", "DEL " + first + " " + last}[round%2]}
+	})
+	for range 4 {
+		v.send(command(append([]string{"EXISTS"}, keys...)...))
+		if got := v.reply(); got != ":1\r\n" && got != ":3\r\n" && !strings.HasPrefix(got, "-TRYAGAIN a key changed") {
+			t.Fatalf("EXISTS = %q, want both keys or neither, or TRYAGAIN", got)
+		}
+	}
 }
 
 // At level one, the commands need no quorum.
@@ -194,6 +207,12 @@ func TestSeveralKeys_LevelOne(t *testing.T) {
 	s.Stop("android")
 
 	v.wantPipeline("MSET l1 1 l2 2 => +OK", "MGET l1 l2 => *2 $1 1 $1 2 ", "DEL l1 l2 => :2")
+
+	// Very many keys are handled a slice at a time. An invalid one still changes nothing.
+	keys := strings.Join(numbered("k%d", 1200), " ")
+	pairs := strings.ReplaceAll(keys, " ", " v ") + " v"
+	v.wantPipeline("MSET "+pairs+` "" v => -ERR a key is`, "EXISTS "+keys+" => :0")
+	v.wantPipeline("MSET "+pairs+" => +OK", "MGET "+keys+" => *1200 $1 v ", "DEL l1 "+keys+" => :1200")
 }
 
 // faultyStore has a damaged value under the key l-damaged until that is written. If it is full, it stores no values.
