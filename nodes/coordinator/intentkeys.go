@@ -125,15 +125,20 @@ const maxParallelKeys = 1024
 // forEach runs n tasks in groups of maxParallelKeys, and calls done with the first error. It starts no further group
 // after an error. The requests of a group share messages.
 func (k intentKeys) forEach(n int, task func(i int, done func(error)), done func(error)) {
-	if n == 0 {
+	k.forEachFrom(0, n, task, done)
+}
+
+// forEachFrom is like forEach, and skips the tasks before first.
+func (k intentKeys) forEachFrom(first, n int, task func(i int, done func(error)), done func(error)) {
+	if first == n {
 		done(nil)
 		return
 	}
 
 	var mu sync.Mutex
 	var failed error
-	rest := max(0, n-maxParallelKeys)
-	running := n - rest
+	end := min(n, first+maxParallelKeys)
+	running := end - first
 
 	finish := func(err error) {
 		mu.Lock()
@@ -146,13 +151,12 @@ func (k intentKeys) forEach(n int, task func(i int, done func(error)), done func
 		case failed != nil:
 			done(failed)
 		default:
-			k.forEach(rest, task, done)
+			k.forEachFrom(end, n, task, done)
 		}
 	}
 
-	// The last tasks run first, so that the remaining ones are again numbered from 0.
 	k.coord.Coalesce(func() {
-		for i := rest; i < n; i++ {
+		for i := first; i < end; i++ {
 			task(i, finish)
 		}
 	})

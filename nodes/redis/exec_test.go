@@ -234,3 +234,11 @@ func TestMulti_PublishesAfterTheWrites(t *testing.T) {
 		t.Errorf("got the messages and key counts %s, want a:3 b:3 c:3", got)
 	}
 }
+
+// A block that is too large for one request to its only owner commits in two phases.
+func TestMulti_TooLargeForOneRequest(t *testing.T) {
+	t.Parallel()
+	v := clientOfNewCluster(t, 1)
+	v.wantExec("*10 "+strings.Repeat(":1000000 ", 10), numbered("SETRANGE l%d 999999 x", 10)...)
+	v.wantPipeline("STRLEN l0 => :1000000", "STRLEN l9 => :1000000")
+}

@@ -306,11 +306,11 @@ func TestMulti_TooLongAborts(t *testing.T) {
 	v := connect(t, cluster(t).addr("linux"))
 	v.want("MULTI", "+OK\r\n")
 	var last string
-	for range 5 {
+	for range 19 {
 		last = v.doArgs("SET", "l1", strings.Repeat("x", 900_000))
 	}
-	if !strings.HasPrefix(last, "-ERR the transaction is too long") {
-		t.Errorf("the fifth command: got %q, want a refusal", last)
+	if !strings.HasPrefix(last, "-TOOLARGE the commands of a transaction") {
+		t.Errorf("the last command: got %q, want a refusal", last)
 	}
 	v.expect(t, "EXEC", "-EXECABORT", "EXISTS l1", ":0")
 }

@@ -28,8 +28,7 @@ func (a *attempts) readHeld(keys [][]byte, memory *footprint) (map[string]*entry
 		a.priority = a.newPriority()
 	}
 
-	a.held = keys
-	answers, err := a.requestHolds()
+	answers, err := a.requestHolds(keys)
 	if err != nil {
 		return nil, err
 	}
@@ -64,14 +63,14 @@ func (a *attempts) newPriority() events.Version {
 	return priority
 }
 
-// requestHolds requests a hold on each key in a.held, and returns the complete answers that arrive in time.
-func (a *attempts) requestHolds() (map[string]events.Answer, error) {
+// requestHolds requests a hold on each key, and returns the complete answers that arrive in time.
+func (a *attempts) requestHolds(keys [][]byte) (map[string]events.Answer, error) {
 	hold := func(key []byte) events.Request {
 		r := paxos.HoldKey(key)
 		r.Shared = a.readOnly || a.onlyRead[string(key)]
 		r.Head = a.omitsValues
-		r.Keys = int32(len(a.held))
-		r.Limit = max(1, maxBytesWithHolds/len(a.held))
+		r.Keys = int32(len(keys))
+		r.Limit = max(1, maxBytesWithHolds/min(len(keys), keysPerPart))
 		return r
 	}
 
@@ -79,10 +78,18 @@ func (a *attempts) requestHolds() (map[string]events.Answer, error) {
 	// first holds may have expired.
 	var wait time.Duration
 	if a.readOnly {
-		wait = a.holdTimeout()
+		wait = a.holdTimeout(len(keys))
 	}
-	collected := &holdAnswers{omitsValues: a.omitsValues, byKey: make(map[string]events.Answer, len(a.held))}
-	a.coordinator.Await(a.sendToHeld(hold, wait, collected.add), wait)
+
+	collected := &holdAnswers{omitsValues: a.omitsValues, byKey: make(map[string]events.Answer, len(keys))}
+	a.held = keys[:0]
+	for _, part := range partsOf(keys) {
+		a.held = keys[:len(a.held)+len(part)]
+		a.coordinator.Await(a.sendToEach(part, hold, wait, collected.add), wait)
+		if isLarge(keys) && collected.foundBusy() {
+			return nil, coordinator.ErrConflict
+		}
+	}
 	return collected.take()
 }
 
@@ -90,9 +97,10 @@ func (a *attempts) requestHolds() (map[string]events.Answer, error) {
 type holdAnswers struct {
 	omitsValues bool // no values were requested
 
-	mu    sync.Mutex
-	byKey map[string]events.Answer // nil after take
-	stuck error
+	mu     sync.Mutex
+	byKey  map[string]events.Answer // nil after take
+	stuck  error
+	isBusy bool // a key has stayed locked or held for too long
 }
 
 // add keeps a copy of an answer, if it is complete and in time.
@@ -108,7 +116,15 @@ func (h *holdAnswers) add(key []byte, answer events.Answer, err error) {
 		h.byKey[string(key)] = answer
 	case replica.IsStuck(err):
 		h.stuck = err
+	case errors.Is(err, events.ErrBusy):
+		h.isBusy = true
 	}
+}
+
+func (h *holdAnswers) foundBusy() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.isBusy
 }
 
 // take returns the answers so far, and an error if a key stays locked until a node is back.
@@ -120,10 +136,10 @@ func (h *holdAnswers) take() (map[string]events.Answer, error) {
 	return answers, h.stuck
 }
 
-// holdTimeout returns how long a hold lasts at most.
-func (a *attempts) holdTimeout() time.Duration {
+// holdTimeout returns how long a hold lasts at most, in a transaction with so many keys.
+func (a *attempts) holdTimeout(keys int) time.Duration {
 	period := replica.HoldTimeout(a.node.IntentPatience(), a.node.Members().MaxDistance(a.node.Clock.Now()))
-	return time.Duration(replica.Periods(len(a.held))) * period
+	return time.Duration(replica.Periods(keys)) * period
 }
 
 // endHolds ends the holds of an attempt with the given outcome, except on the keys that it has written.
@@ -136,8 +152,8 @@ func (a *attempts) endHolds(entries map[string]*entry, outcome error) {
 		a.held = slices.DeleteFunc(slices.Clone(a.held), isWritten)
 	}
 
-	timeout := a.holdTimeout()
-	ended := a.sendToHeld(paxos.EndHold, 0, func([]byte, events.Answer, error) {}) // after a failure, the hold expires
+	timeout := a.holdTimeout(len(a.held))
+	ended := a.sendToEach(a.held, paxos.EndHold, 0, func([]byte, events.Answer, error) {}) // after a failure, it expires
 	a.held = nil
 
 	// Another attempt follows a conflict, and a late request would end the hold of that one.
@@ -146,20 +162,20 @@ func (a *attempts) endHolds(entries map[string]*entry, outcome error) {
 	}
 }
 
-// sendToHeld sends an update with the transaction's priority for each key in a.held. It returns a channel that is
+// sendToEach sends an update with the transaction's priority for each of keys. It returns a channel that is
 // closed after the last reply. See [coordinator.Coordinator.Do] for within.
-func (a *attempts) sendToHeld(request func(key []byte) events.Request, within time.Duration,
+func (a *attempts) sendToEach(keys [][]byte, request func(key []byte) events.Request, within time.Duration,
 	reply func(key []byte, answer events.Answer, err error)) <-chan struct{} {
 	answered := make(chan struct{})
-	if len(a.held) == 0 {
+	if len(keys) == 0 {
 		close(answered)
 		return answered
 	}
 
 	var unanswered atomic.Int32
-	unanswered.Store(int32(len(a.held)))
+	unanswered.Store(int32(len(keys)))
 	a.coordinator.Coalesce(func() {
-		for _, key := range a.held {
+		for _, key := range keys {
 			r := request(bytes.Clone(key)) // the request may outlive the transaction's buffers
 			r.Priority = a.priority
 			r.Level = ReadLevel(a.level)
