@@ -81,6 +81,12 @@ export async function noQuorum(screen, cluster, key) {
   const lines = await getFails(screen, cluster, key)
   await screen.shows('#tail .verdict', 'too few of the nodes')
   assert.equal(await lines.locator('.good').count(), 0)
+
+  await screen.submit('explain', key)
+  await screen.shows('#outcome', 'The key is unavailable')
+  await screen.shows('.stop.owner', /linux.*unconfirmed/)
   await Promise.all(['mac', 'android'].map(name => cluster.up(name)))
   await screen.shows('#link', 'live')
+  await screen.shows('.stop.owner', /linux.*found/)
+  assert.doesNotMatch(await screen.page.textContent('#outcome'), /unavailable/)
 }

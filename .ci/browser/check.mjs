@@ -5,8 +5,12 @@ import { copies } from './copies.mjs'
 import { Cluster, keyOf, names } from './cluster.mjs'
 import { changedElsewhere, changedInFlight, exactBytes, unsaved, uploadBeside } from './editing.mjs'
 import { afterCut, deletedKeys, nodeReturns } from './following.mjs'
-import { brokenCollection, expiredKey, oneActionAtATime, typedTTL } from './guards.mjs'
+import {
+  brokenCollection, deleteOfUnseenKey, expiredKey, fullCollection, historyKeepsValue, leftoverTTL, oneActionAtATime,
+  spelledTTL, typedTTL,
+} from './guards.mjs'
 import { login } from './login.mjs'
+import { controlCharacters, farExpiry, withoutStorage } from './odd.mjs'
 import { Screen, launch } from './screen.mjs'
 import { manyTabs, unanswered } from './tabs.mjs'
 import { ui } from './ui.mjs'
@@ -20,6 +24,7 @@ async function cards(screen) {
   await screen.card('mac', 'Holds keys whose SHA-1 is divisible by 3, unless linux claims them')
   await screen.card('android', 'Holds keys that no other node claims')
   await screen.card('mac', /127\.0\.0\.1:\d+.*B free/)
+  await screen.card('linux', '50.0 % expected')
 }
 
 // firstScreen checks that the nodes, the keys, a large editor, the outcome and the live activity need no scrolling.
@@ -196,7 +201,7 @@ async function conditionalWrites(screen, cluster) {
   await screen.shows('#outcome', 'Nothing is stored under this key')
   await otherClient(cluster, 'not-there', 'theirs')
   await screen.submit('put', 'not-there', 'mine')
-  await screen.shows('#outcome .headline', 'Another client has changed not-there')
+  await screen.shows('#outcome .headline', 'Another client has created not-there')
   assert.equal(await read(cluster, 'not-there'), 'theirs')
   await screen.submit('put', 'first', 'unread')
   await screen.shows('#outcome .headline', 'first already exists')
@@ -256,7 +261,7 @@ async function undo(screen, cluster) {
   await screen.shows('#outcome .headline', 'precious is deleted from')
   await otherClient(cluster, 'precious', 'theirs')
   await screen.page.click('text=Undo')
-  await screen.shows('#outcome .headline', 'Another client has changed precious')
+  await screen.shows('#outcome .headline', 'Another client has created precious')
   assert.equal(await read(cluster, 'precious'), 'theirs')
   await screen.submit('delete', 'never-there')
   await screen.shows('#outcome .headline', 'Nothing to delete: never-there does not exist')
@@ -318,6 +323,8 @@ async function serverDies(screen, cluster) {
   await cluster.kill('linux')
   await screen.shows('#link', 'disconnected')
   await screen.shows('#banner', 'linux has not responded since')
+  await screen.card('linux', 'no response')
+  await screen.card('mac', 'unknown')
   await screen.submit('get', 'greeting')
   await screen.shows('#outcome', 'Not sent')
   assert.deepEqual(await screen.page.locator('#banner a').evaluateAll(links => links.map(a => [a.textContent, a.href])),
@@ -330,6 +337,15 @@ async function serverDies(screen, cluster) {
   await screen.shows('#link', 'live')
   await screen.card('linux', 'up')
   assert.equal(await screen.page.isVisible('#banner'), false)
+}
+
+async function explanationFollowsNodes(screen, cluster) {
+  await screen.submit('explain', keyOf('mac'))
+  await screen.shows('.stop.owner', 'the owner has')
+  await cluster.kill('mac')
+  await screen.shows('.stop.owner', 'the owner is offline')
+  await cluster.up('mac')
+  await screen.shows('.stop.owner', 'the owner has')
 }
 
 async function keyboardOnly(screen, cluster) {
@@ -410,12 +426,20 @@ async function notShown(screen) {
   await screen.page.unroute('**/v1/events')
 }
 
+// repeatStatus runs in a page, and replaces its feed by one that stays open. A route could only send one that ends.
+function repeatStatus(status) {
+  const realFetch = fetch
+  const event = new TextEncoder().encode(`event: status\ndata: ${JSON.stringify(status)}\n\n`)
+  const start = feed => setInterval(() => feed.enqueue(event), 200)
+  window.fetch = async (url, options) => (url.startsWith('v1/events') ? new Response(new ReadableStream({ start })) : realFetch(url, options))
+}
+
 // manyNodes checks the layout with many nodes whose names and rules have the maximum length.
 async function manyNodes(screen) {
   const node = i => ({ name: `node-${i}-`.padEnd(63, 'n'), rule: `prefix "${'p'.repeat(120)}${i}"`, up: i > 2, full_disk: i === 10, pinned: true, keys: i, misplaced: 0, share: 0.1, expected: 0.1, bytes: 1, reads_per_s: 0, writes_per_s: 0, p50_us: 0, p99_us: 0 })
   const verdict = { text: 'Some keys are unavailable.', available: false }
   const status = { cluster: 'c'.repeat(63), epoch: 1, copies: 1, node: node(0).name, verdict, nodes: Array.from({ length: 12 }, (_, i) => node(i)) }
-  await screen.page.route('**/v1/events', route => route.fulfill({ contentType: 'text/event-stream', body: `event: status\ndata: ${JSON.stringify(status)}\n\n` }))
+  await screen.page.addInitScript(repeatStatus, status)
   await screen.page.reload()
   await screen.card(node(11).name, 'up')
   await screen.card(node(10).name, 'full disk')
@@ -442,13 +466,15 @@ try {
     json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, deleteKeepsCondition, links, unsaved,
     changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections,
     brokenCollection, typedTTL, expiredKey, oneActionAtATime, bySubject, resume, failedGet, nodeReturns, deletedKeys,
-    afterCut, tree, search, manyTabs, unanswered,
+    afterCut, tree, search, spelledTTL, leftoverTTL, fullCollection, deleteOfUnseenKey, historyKeepsValue, farExpiry,
+    controlCharacters, explanationFollowsNodes, manyTabs, unanswered,
   ]
   for (const step of steps) {
     console.time(step.name)
     await step(desktop, cluster)
     console.timeEnd(step.name)
   }
+  await withoutStorage(browser, cluster)
   const small = await Screen.open(browser, cluster.pages.mac, { viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, colorScheme: 'dark' })
   await linkOnPhone(small, cluster) // first, because phone fills the first page of the tree
   await phone(small, cluster)

@@ -54,6 +54,7 @@ export async function copies(browser, binary, dir) {
     await restoreFolder(screen, cluster)
     await colons(screen, cluster)
     await mapChange(screen, cluster)
+    await scores(screen, cluster)
     await limitedUser(screen, cluster)
     await progressBar(screen, cluster)
     await damage(screen, cluster)
@@ -71,6 +72,15 @@ async function mapChange(screen, cluster) {
   await screen.page.locator('#moving').waitFor({ state: 'hidden' })
   await screen.shows('#facts', /^served by linux/)
   await screen.card('linux', 'MD5 is odd')
+}
+
+// scores checks that the numbers by which "otherwise" nodes compete are explained.
+async function scores(screen, cluster) {
+  const explanation = await (await fetch(`${cluster.pages.linux}v1/explain/${KEY}`)).json()
+  explanation.rules.at(-1).why += '; score 0.5426'
+  await screen.page.route('**/v1/explain/*', route => route.fulfill({ json: explanation }), { times: 1 })
+  await screen.submit('explain', KEY)
+  await screen.shows('#outcome', /score 0\.5426.*hashes its name with the key, and the highest score wins/)
 }
 
 // progressBar checks the share of moved keys. A real move of a few keys is over before a poll has counted them.

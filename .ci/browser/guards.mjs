@@ -94,3 +94,76 @@ export async function oneActionAtATime(screen, cluster) {
   await screen.shows('#outcome', 'twice is stored on')
   assert.equal(String(await stored(cluster, 'twice')), 'kept')
 }
+
+export async function spelledTTL(screen, cluster) {
+  await screen.submit('get', 'spelled')
+  await screen.edits('')
+  await screen.page.fill('#ttl', '1 h 29 min')
+  await screen.page.click('#put')
+  await screen.shows('#outcome', /expires in 1 h 2[89] min/)
+  assert.ok(await expiry(cluster, 'spelled') < Date.now() + 89.5 * 60_000)
+
+  await screen.page.fill('#ttl', '1 2h')
+  await screen.page.click('#put')
+  await screen.shows('#outcome', 'Invalid request')
+  await screen.page.click('#discard')
+}
+
+// leftoverTTL checks that the time which was left when a key was opened does not become its next TTL.
+export async function leftoverTTL(screen, cluster) {
+  await fetch(`${url(cluster, 'brief')}?ttl=2s`, { method: 'PUT', body: 'theirs' })
+  await screen.submit('get', 'brief')
+  await screen.edits('theirs')
+  await screen.shows('#stale', 'has expired since you opened it')
+  await screen.page.fill('#value', 'mine')
+  await screen.page.click('#put')
+  await screen.page.click('text=Put mine without a TTL')
+  await screen.shows('#outcome', 'brief is stored on')
+  assert.deepEqual([String(await stored(cluster, 'brief')), await expiry(cluster, 'brief')], ['mine', 0])
+}
+
+export async function fullCollection(screen, cluster) {
+  const hash = size => `{"$dht":"hash","value":{"a":"${'x'.repeat(size)}"}}`
+  await screen.submit('put', 'overfull', hash(300_000))
+  await screen.shows('#outcome', 'This hash is too large for Redis clients')
+  assert.equal((await fetch(url(cluster, 'overfull'))).status, 404)
+  await screen.page.click('text=Store it anyway')
+  await screen.shows('#outcome', 'overfull is stored on')
+
+  // Like a Redis client, the editor may shrink it.
+  await screen.page.fill('#value', hash(290_000))
+  await screen.page.click('#put')
+  await screen.shows('#outcome', 'overfull is stored on')
+  assert.equal(String(await stored(cluster, 'overfull')), hash(290_000))
+}
+
+export async function deleteOfUnseenKey(screen, cluster) {
+  await screen.submit('get', 'newcomer')
+  await screen.shows('#outcome', 'Nothing is stored under this key')
+  await put(cluster, 'newcomer', 'unseen')
+  await screen.page.click('#delete')
+  await screen.shows('#outcome', 'Another client has created newcomer')
+  assert.equal(String(await stored(cluster, 'newcomer')), 'unseen')
+  await screen.page.click('text=Delete anyway')
+  await screen.shows('#outcome', 'newcomer is deleted from')
+}
+
+// historyKeepsValue checks that the editor keeps a value that is stored under no key, or under another one.
+export async function historyKeepsValue(screen, cluster) {
+  const { page } = screen
+  const visitHistory = async () => {
+    await page.click('#history')
+    await screen.shows('#outcome', /versions? of/)
+    await page.click('#edit')
+    await screen.edits('only copy')
+  }
+  await put(cluster, 'vanishing', 'only copy')
+  await screen.submit('get', 'vanishing')
+  await screen.edits('only copy')
+  await fetch(url(cluster, 'vanishing'), { method: 'DELETE' })
+  await visitHistory()
+
+  await page.fill('#key', 'elsewhere')
+  await visitHistory()
+  await page.click('#discard')
+}

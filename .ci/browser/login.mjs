@@ -1,11 +1,12 @@
 // Checks of the login on a node's own port, in a cluster with TLS and users.
 import assert from 'node:assert/strict'
 import { Machine, eventually } from './machine.mjs'
+import { blockStorage } from './odd.mjs'
 import { Screen } from './screen.mjs'
 
 // visit loads the page in a new browser. A response that would make the browser prompt for a login is a problem.
-async function visit(browser, machine) {
-  const screen = await Screen.load(browser, 'about:blank', { ignoreHTTPSErrors: true })
+async function visit(browser, machine, options) {
+  const screen = await Screen.load(browser, 'about:blank', { ignoreHTTPSErrors: true, ...options })
   screen.page.context().on('response', response => {
     if (response.headers()['www-authenticate']?.startsWith('Basic')) screen.problems.push(`prompt: ${response.url()}`)
   })
@@ -34,8 +35,16 @@ async function logsOut(browser, machine, bob) {
   const tab = await screen.page.context().newPage()
   await tab.goto(`${machine.page}#key=notes/a`)
   await tab.locator('#outcome', { hasText: 'notes/a is on' }).waitFor()
+
+  // A user who keeps unsaved changes stays logged in.
+  await screen.page.fill('#value', 'draft')
+  await screen.answer('dismiss', () => screen.page.click('#log-out'))
+  await screen.submit('put', 'notes/draft')
+  await screen.shows('#outcome', 'notes/draft is stored on')
+
   await Promise.all([screen.page.waitForEvent('load'), tab.waitForEvent('load'), screen.page.click('#log-out')])
   for (const page of [screen.page, tab]) {
+    assert.equal(page.url(), machine.page) // or the next user would open the same key
     await page.reload()
     await page.locator('#login').waitFor()
     assert.doesNotMatch(await page.textContent('body'), /milk|bob/)
@@ -91,6 +100,30 @@ async function limitedUser(browser, machine) {
   assert.deepEqual(screen.problems, [])
 }
 
+// monitor checks that a user who may read no key is offered none, and that its long name fits a phone's header.
+async function monitor(browser, machine) {
+  const screen = await visit(browser, machine, { viewport: { width: 320, height: 664 } })
+  await logIn(screen, await machine.addUser('host-raspberrypi', '--role', 'monitor'))
+  await screen.shows('#link', 'live')
+  await machine.run('put', 'notes/seen', '1')
+  await screen.page.click('#tail button:has-text("notes/seen")')
+  assert.equal(await screen.count(':is(#browse, #key, #outcome, .card button:enabled):visible'), 0)
+  assert.equal(screen.page.url(), machine.page)
+
+  const { height } = await screen.page.locator('header').boundingBox()
+  assert.ok(height <= 72, `the header is ${height} pixels high`)
+  await screen.accessible()
+  assert.deepEqual(screen.problems, [])
+}
+
+async function withoutStorage(browser, machine) {
+  const screen = await visit(browser, machine)
+  await blockStorage(screen.page)
+  await screen.page.reload()
+  await screen.shows('#login-note', 'let this site save data')
+  assert.deepEqual(screen.problems, [])
+}
+
 export async function login(browser, binary, dir) {
   const machine = new Machine(binary, dir)
   try {
@@ -108,6 +141,8 @@ export async function login(browser, binary, dir) {
     assert.deepEqual(screen.problems, [])
 
     await limitedUser(browser, machine)
+    await monitor(browser, machine)
+    await withoutStorage(browser, machine)
   } finally {
     machine.stop()
   }

@@ -76,10 +76,10 @@ async function asWriter(browser, machine, name, ...rights) {
 
   await screen.shows('#tail-limit', 'Only changes to keys are shown')
 
-  await screen.page.click('#tab-recent')
-  await screen.shows('.advice', 'dht ui --admin')
-  await screen.page.click('#history')
-  await screen.shows('#outcome', 'dht ui --admin')
+  assert.equal(await screen.count(':is(#tab-recent, #history):visible'), 0)
+  await screen.page.fill('#key', '')
+  await screen.page.click('#discard')
+  await screen.shows('#outcome', 'History and undo need an admin: run dht ui --admin')
   assert.deepEqual(screen.problems, [])
 }
 

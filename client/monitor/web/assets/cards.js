@@ -7,11 +7,12 @@ import { NONE, bytes, micros, number, percent, plural, rate, span, system } from
 const FAR_MS = 50 // a shorter round trip is not worth showing
 
 // cards draws the cards into list. It calls browse with a node's name when the user opens its keys, and announce with a
-// sentence when a node goes down or comes back.
+// sentence when a node goes down or comes back. It returns these functions: update takes the nodes' states, and
+// disconnect withdraws them, given the name of the node that no longer responds.
 export function cards(list, { browse, announce }) {
   const shown = new Map() // by name
 
-  return function update(nodes, { contacts, ...cluster }) {
+  function update(nodes, { contacts, ...cluster }) {
     if (nodes.map(n => n.name).join() !== [...shown.keys()].join()) {
       shown.clear()
       for (const node of nodes) shown.set(node.name, card(node, browse))
@@ -22,6 +23,11 @@ export function cards(list, { browse, announce }) {
       if (change) announce(change)
     }
   }
+
+  function disconnect(server) {
+    for (const [name, { showBadge }] of shown) showBadge(name === server ? { state: 'down', word: 'no response' } : { state: 'wait', word: 'unknown' })
+  }
+  return { update, disconnect }
 }
 
 function card({ name }, browse) {
@@ -38,30 +44,34 @@ function card({ name }, browse) {
     el('p', { class: 'share-note' }, address, health), holds,
     el('p', { class: 'share-note' }, open, note))
 
+  function showBadge(badge) {
+    root.dataset.state = state.dataset.state = badge.state
+    setText(word, badge.word)
+  }
+
   let wasUp, count // count is the number of keys when the node was last up
-  function update(node, nodes, { copies, server, limited, available }) {
-// This is false at the first update, when wasUp is undefined.
+  function update(node, nodes, { copies, server, limited, available, mayRead }) {
+    // This is false at the first update, when wasUp is undefined.
     const change = wasUp === !node.up
     wasUp = node.up
     if (node.up) count = node.keys
 
-    const badge = badgeOf(node)
-    root.dataset.state = state.dataset.state = badge.state
-    setText(word, badge.word)
+    showBadge(badgeOf(node))
     setText(address, node.address ?? 'no address')
     setText(health, node.up ? (node.disk ? `${bytes(node.disk.free)} free` : '') : lastSeen(node, server))
     setText(holds, `Holds ${holding(node, nodes, copies)}`)
     holds.title = `${holds.textContent} (rule: ${node.rule})`
 
     open.hidden = count === undefined
+    open.disabled = !mayRead
     keys.hidden = limited
     setText(keys, limited ? '' : number(count ?? 0))
     if (limited) setText(noun, 'List your keys')
     else setText(noun, count === 1 ? 'key' : 'keys')
-    setText(note, node.up ? shareNote(node, nodes) : absenceNote(node, available))
+    setText(note, node.up ? shareNote(node, nodes, limited) : absenceNote(node, available))
     return change && `${name} is ${node.up ? 'up again' : 'down'}`
   }
-  return { root, update }
+  return { root, update, showBadge }
 }
 
 const FAULTS = { 'bad-disk': 'disk fault', 'bad-credentials': 'bad certificate' }
@@ -94,11 +104,13 @@ function lastSeen({ silence_ms: silence }, server) {
   return silence ? `last seen ${span(silence).split(' ', 2).join(' ')} ago` : `not seen since ${server} started`
 }
 
-// shareNote returns the node's actual share of the keys, where that adds to its description.
-function shareNote(node, nodes) {
-  const isTotalKnown = nodes.every(n => n.up || storesNothing(n))
-  const meaningful = node.share > 0 && !holdsAll(node, nodes) && !nodes.some(n => n.pinned)
-  return isTotalKnown && meaningful ? `${percent(node.share)} of all keys` : ''
+// shareNote returns the node's share of the keys, where that adds to its description. Until there are keys, that is
+// the share which the rules predict.
+function shareNote(node, nodes, limited) {
+  const isTotalKnown = !limited && nodes.every(n => n.up || storesNothing(n))
+  if (!isTotalKnown || holdsAll(node, nodes) || nodes.some(n => n.pinned)) return ''
+  if (nodes.every(n => !n.keys)) return node.expected > 0 ? `${percent(node.expected)} expected` : ''
+  return node.share > 0 ? `${percent(node.share)} of all keys` : ''
 }
 
 const figures = {

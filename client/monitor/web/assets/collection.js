@@ -1,7 +1,7 @@
 // Redis hashes, sets and sorted sets as tables.
 
 import { button, el } from './dom.js'
-import { legible, plural } from './words.js'
+import { legible, plural, toBytes } from './words.js'
 
 const PAGE = 200 // rows
 const TOKEN = /"(?:[^"\\]|\\.)*"|[[\]{}:,]|[^ \t\r\n[\]{}:,"]+|"/g
@@ -100,6 +100,12 @@ function read(text, { mayBeEmpty }) {
   tokens.expect('}', undefined)
   return { name, rows }
 }
+
+// MAX_SIZE is the size in bytes beyond which Redis clients cannot make a collection grow.
+export const MAX_SIZE = 256 << 10
+
+// sizeOf returns the size of a collection as a node would write it, without spaces between its tokens.
+export const sizeOf = text => toBytes(text.match(TOKEN)?.join('') ?? '').length
 
 // looksLikeCollection reports whether text begins as a collection does.
 export const looksLikeCollection = text => /^\s*\{\s*"\$dht"/.test(text)

@@ -4,13 +4,14 @@ import { collectionTable, parseCollection } from './collection.js'
 import { byId } from './dom.js'
 import { pretty } from './json.js'
 import { preview } from './outcome.js'
-import { duration, plainText, toBytes } from './words.js'
+import { ESCAPED, duration, escapeControls, fromSpan, hasControls, plainText, toBytes, unescapeControls } from './words.js'
 
 export class Editor {
   #area = byId('value')
   #ttl = byId('ttl')
   #bytes // the value, if it is not in the text area
   #newline
+  #isEscaped = false // the text area shows control characters as escapes
   #asTable = false // the text is a collection, and a table is shown in its place
   #keyIsOther = false
   #ttlEdits = 0 // counts inputs, because a TTL that is typed again has the same text
@@ -21,7 +22,7 @@ export class Editor {
     this.#ttl.addEventListener('input', () => this.#ttlEdits++)
     byId('box').addEventListener('input', () => this.#draw())
     byId('format').addEventListener('click', () => {
-      this.#area.value = pretty(this.#area.value)
+      this.#area.value = this.#shown(pretty(this.text))
       this.#draw()
     })
     byId('as-text').addEventListener('click', () => {
@@ -43,26 +44,37 @@ export class Editor {
     this.markSaved(this.snapshot(), found?.expires)
   }
 
+  // text is what the text area stands for, with \n for each line ending.
+  get text() {
+    return this.#isEscaped ? unescapeControls(this.#area.value) : this.#area.value
+  }
+
+  #shown(text) {
+    return this.#isEscaped ? escapeControls(text) : text
+  }
+
   get value() {
-    return this.#bytes ?? toBytes(this.#area.value.replaceAll('\n', this.#newline))
+    return this.#bytes ?? toBytes(this.text.replaceAll('\n', this.#newline))
   }
 
   set value(bytes) {
     const text = plainText(bytes)
-// A text area turns all line endings into \n, so they can be restored only if there is one kind.
+    // A text area turns all line endings into \n, so they can be restored only if there is one kind.
     const newlines = [...new Set(text?.match(/\r\n?|\n/g))]
     this.#bytes = text === null || newlines.length > 1 ? bytes : undefined
     this.#newline = newlines[0] ?? '\n'
-    this.#area.value = this.#bytes ? '' : text
+    this.#isEscaped = !this.#bytes && hasControls(text)
+    this.#area.value = this.#bytes ? '' : this.#shown(text)
 
-    const [body, caption] = this.#bytes ? preview(bytes, 'Value') : ['', this.#newline === '\r\n' ? 'CRLF' : '']
+    const notes = [this.#newline === '\r\n' && 'CRLF', this.#isEscaped && ESCAPED].filter(Boolean)
+    const [body, caption] = this.#bytes ? preview(bytes, 'Value') : ['', notes.join(', ')]
     byId('preview').replaceChildren(body)
     byId('value-kind').replaceChildren(newlines.length > 1 ? 'mixed line endings, read-only' : caption)
     this.#showTable(true)
   }
 
   #showTable(wanted) {
-    const collection = wanted && parseCollection(this.#area.value)
+    const collection = wanted && parseCollection(this.text)
     this.#asTable = Boolean(collection)
     if (collection) byId('preview').replaceChildren(collectionTable(collection, 'Value'))
     this.#draw()
@@ -76,15 +88,22 @@ export class Editor {
   select(start, end) {
     this.#showTable(false)
     this.#area.focus()
-    this.#area.setSelectionRange(start, end)
+    const position = at => this.#shown(this.text.slice(0, at)).length
+    this.#area.setSelectionRange(position(start), position(end))
   }
 
-  // expiry is the argument for api.put. A TTL that was not typed keeps its expiry time, unless that has passed.
+  // expiry is the argument for api.put. A TTL that was not typed keeps its expiry time, even if that has passed.
   get expiry() {
     const ttl = this.#ttl.value.trim()
     if (/^(none|never)?$/i.test(ttl)) return {}
     const { expires } = this.#saved
-    return expires > Date.now() && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl }
+    return expires && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl: fromSpan(ttl) }
+  }
+
+  clearTTL() {
+    this.#ttl.value = ''
+    this.#ttlEdits++
+    this.#draw()
   }
 
   #hasTypedTTL(since) {
@@ -121,6 +140,11 @@ export class Editor {
     return Boolean(this.#saved) && this.changedSince(this.#saved)
   }
 
+  // isUnsaved is like dirty, but also holds for a value that was carried over from another key.
+  get isUnsaved() {
+    return this.dirty || (this.#keyIsOther && Boolean(this.#area.value || this.#bytes))
+  }
+
   // mayDiscard reports whether the contents may be replaced. It asks the user about unsaved changes.
   mayDiscard() {
     return !this.dirty || confirm('Discard your unsaved changes?')
@@ -132,7 +156,7 @@ export class Editor {
   }
 
   #draw() {
-    const text = this.#area.value
+    const { text } = this
     const collection = parseCollection(text)
     this.#area.hidden = Boolean(this.#bytes) || this.#asTable
     byId('preview').hidden = !this.#area.hidden
@@ -141,6 +165,6 @@ export class Editor {
     byId('as-json').hidden = !this.#asTable
     byId('as-table').hidden = this.#asTable || !collection
     byId('format').hidden = this.#asTable || (pretty(text) ?? text).trim() === text.trim()
-    byId('discard').hidden = byId('unsaved').hidden = !this.dirty && !(this.#keyIsOther && (text || this.#bytes))
+    byId('discard').hidden = byId('unsaved').hidden = !this.isUnsaved
   }
 }

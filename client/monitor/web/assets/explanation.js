@@ -1,18 +1,30 @@
 // A diagram that explains one key: the rules in their order, and each owner's answer.
 
 import { el, keyName, svg } from './dom.js'
-import { hashName, listed, look, whenWritten } from './words.js'
+import { hashName, listed, look, timeOfDay, whenWritten } from './words.js'
 
 // explanation returns the elements that show the API's explanation of key.
 export function explanation(key, { hashes, rules, owners, copies, answers, tag, tag64 }) {
   const root = el('div', { class: 'explanation' })
   const start = el('p', { class: 'explanation-key' }, el('span', { class: 'hint' }, 'key'), keyName(key))
   if (tag || tag64) start.append(el('span', { class: 'hint' }, 'is hashed by its tag'), el('code', { class: 'explanation-tag' }, tag ?? `base64 ${tag64}`))
-  const rows = rules.map((rule, i) => nodeRow(rule, i, hashes, owners, copies, answers.find(a => a.node === rule.node)))
+
+  const answering = answers.filter(a => owners.includes(a.node) && ['found', 'absent', 'deleted'].includes(a.status))
+  const lacksQuorum = copies > 1 && answering.length <= owners.length / 2
+  const placement = { hashes, owners, copies, lacksQuorum }
+  const rows = rules.map((rule, i) => nodeRow(rule, i, placement, answers.find(a => a.node === rule.node)))
   const lines = svg('svg', { class: 'explanation-lines', 'aria-hidden': true })
   root.append(lines, start, hashList(hashes, rules), el('ol', { class: 'stops' }, rows.map(s => s.root)))
   new ResizeObserver(() => draw(lines, root, start, rows)).observe(root)
-  return [sentence(key, rules, owners), root]
+
+  const hasScores = rules.some(rule => rule.why.includes('; score '))
+  return [
+    sentence(key, rules, owners),
+    lacksQuorum ? el('p', { class: 'advice bad' }, 'The key is unavailable: fewer than a majority of its owners answer.') : '',
+    root,
+    el('p', { class: 'hint' }, hasScores && `Each “otherwise” node hashes its name with the key, and the highest ${copies > 1 ? 'scores win' : 'score wins'}. `,
+      `The answers are from ${timeOfDay(Date.now())}.`),
+  ]
 }
 
 // sentence returns the headline, which names the owners.
@@ -36,7 +48,7 @@ function hashList(hashes, rules) {
 
 // nodeRow returns the row of one node: a round marker, the node's rule, and its answer. app.css calls the row a stop,
 // and the marker a station.
-function nodeRow(rule, i, hashes, owners, copies, answer = { node: rule.node, status: 'silent' }) {
+function nodeRow(rule, i, { hashes, owners, copies, lacksQuorum }, answer = { node: rule.node, status: 'silent' }) {
   const rank = owners.indexOf(rule.node) + 1
   const owns = rank > 0
   // With several copies, the marker shows an owner's rank. Otherwise it shows a tick, or the position of the rule.
@@ -49,8 +61,12 @@ function nodeRow(rule, i, hashes, owners, copies, answer = { node: rule.node, st
     owns || !rule.claims ? '' : el('p', { class: 'hint' }, `but ${listed(owners)} ${owners.length > 1 ? 'come' : 'comes'} first`),
     owns && !rule.claims && copies > 1 ? el('p', { class: 'hint' }, 'stores a copy anyway') : '')
 
-  const [tone, sign] = answer.behind ? ['warn', '!'] : look(answer.status)
-  const reply = el('div', { class: 'stop-answer' }, el('b', { class: tone }, `${sign} ${answer.status}`), el('p', { class: 'hint' }, meaning(answer, owns, owners.length)))
+  const isUnconfirmed = lacksQuorum && owns && answer.status !== 'silent'
+  const [tone, sign] = answer.behind || isUnconfirmed ? ['warn', '!'] : look(answer.status)
+  const [word, note] = isUnconfirmed && !answer.error
+    ? ['unconfirmed', `${answer.status === 'found' ? 'has a value' : 'has no value'}, but may have missed a write`]
+    : [answer.status, meaning(answer, owns, owners.length)]
+  const reply = el('div', { class: 'stop-answer' }, el('b', { class: tone }, `${sign} ${word}`), el('p', { class: 'hint' }, note))
   return { owns, marker, box, reply, root: el('li', { class: owns ? 'stop owner' : 'stop' }, marker, box, reply) }
 }
 

@@ -10,22 +10,37 @@ import { toBase64, toBytes } from './words.js'
 const NOBODY = 'Bearer nobody'
 
 const form = byId('login')
-const otherTabs = new BroadcastChannel('login')
+
+// A browser that lets no site save data throws on any use of the storage. The page then works only without a login.
+const canStore = (() => {
+  try {
+    return Boolean(localStorage && sessionStorage)
+  } catch {
+    return false
+  }
+})()
 
 const hasLoggedOut = () => localStorage.getItem('logged-out') !== null
 
 // authorization returns the value of the header Authorization, or null.
-export const authorization = () => (hasLoggedOut() ? NOBODY : sessionStorage.getItem('login'))
+export function authorization() {
+  if (!canStore) return null
+  return hasLoggedOut() ? NOBODY : sessionStorage.getItem('login')
+}
 
 let shownUser // the name of the user whose data the page holds
 
 // startLogin sets up the form. check tries a value of the header Authorization, and throws if that fails. resume is
-// called when the user has logged in again, unless the page is reloaded.
-export function startLogin({ check, resume }) {
+// called when the user has logged in again, unless the page is reloaded. mayLeave asks about unsaved changes.
+export function startLogin({ check, resume, mayLeave }) {
+  if (!canStore) return
+  const otherTabs = new BroadcastChannel('login')
+
   // adopt keeps the page, with its unsaved changes, only for the same user.
   function adopt(login) {
     sessionStorage.setItem('login', login)
-    if (nameOf(login) !== shownUser) return location.reload()
+    if (shownUser === undefined) return location.reload() // and open the key of a link
+    if (nameOf(login) !== shownUser) return startOver()
     showForm(false)
     resume()
   }
@@ -46,6 +61,7 @@ export function startLogin({ check, resume }) {
   })
 
   byId('log-out').addEventListener('click', () => {
+    if (!mayLeave()) return
     localStorage.setItem('logged-out', '')
     otherTabs.postMessage({ loggedOut: true })
     forget()
@@ -64,16 +80,27 @@ export function startLogin({ check, resume }) {
 
 const nameOf = login => atob(login.replace('Basic ', '')).split(':')[0]
 
-// forget ends the login of this tab. The reload discards all that the user has seen.
+// forget ends the login of this tab.
 function forget() {
   sessionStorage.removeItem('login')
   showForm(true) // the user may cancel the reload
+  startOver()
+}
+
+// startOver discards all that the user has seen, including the name of the open key.
+function startOver() {
+  history.replaceState(null, '', location.pathname)
   location.reload()
 }
 
 // askLogin shows the form, after the node has refused a request with the header sent.
 export function askLogin(sent) {
   if (sent !== authorization() || !form.hidden) return
+  if (!canStore) {
+    setText(byId('login-note'), 'To log in, let this site save data in the settings of your browser, and reload the page.')
+    for (const control of form.elements) control.disabled = true
+    return showForm(true)
+  }
 
   const wasLoggedIn = sent && sent !== NOBODY
   sessionStorage.removeItem('login')

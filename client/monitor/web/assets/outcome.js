@@ -6,7 +6,7 @@ import { textDiff } from './diff.js'
 import { button, el, keyName, setText } from './dom.js'
 import { drawImage, imageFormat } from './image.js'
 import { coloured, pretty } from './json.js'
-import { date, hexDump, inAll, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
+import { ESCAPED, date, escapeControls, hasControls, hexDump, inAll, inWords, keyText, legible, listed, look, plainText, plural, span, whenWritten } from './words.js'
 
 // The tone, headline and advice for each error code.
 const failures = {
@@ -93,7 +93,7 @@ let downloadURL = '' // of the last value that was found; a link to the node cou
 export function got(key, found, copies, seen) {
   if (!found && hasExpired(seen)) return expired(key, seen)
   if (!found) {
-    return [headline('calm', 'Nothing is stored under this key'), factsLine('If it was deleted, History lists its earlier values.')]
+    return [headline('calm', 'Nothing is stored under this key'), factsLine(el('span', { class: 'restores' }, 'If it was deleted, History lists its earlier values.'))]
   }
   const facts = describe(found)
   URL.revokeObjectURL(downloadURL)
@@ -127,6 +127,12 @@ export function malformed(title, text, { message, start, end }) {
     el('pre', { class: 'value' }, legible(before.slice(-60)), el('mark', null, legible(text.slice(start, end).slice(0, 60)) || ' '), legible(after.slice(0, 60))),
   ]
 }
+
+// overfull describes a collection whose size in bytes exceeds limit. title names its type.
+export const overfull = (title, size, limit) => [
+  headline('warn', `This ${title} is too large for Redis clients. Nothing was done`),
+  el('p', { class: 'advice' }, `It has ${plural(size, 'byte')}. Over ${plural(limit, 'byte')}, they can still read it, but can add nothing.`),
+]
 
 // recorded describes how complete a key's history is.
 export const recorded = (key, { revisions, more, since, silent = [] }) => [
@@ -163,8 +169,10 @@ export function preview(bytes, label) {
     const collection = parseCollection(text)
     if (collection) return [collectionTable(collection, label), collection.caption]
     const json = pretty(text)
-    const body = el('pre', { class: 'value', tabindex: 0, 'aria-label': label }, json === null ? text : coloured(json))
-    return [body, json !== null && (json === text ? 'JSON' : 'JSON, formatted')]
+    const shown = hasControls(text) ? escapeControls(json ?? text) : json ?? text
+    const body = el('pre', { class: 'value', tabindex: 0, 'aria-label': label }, json === null ? shown : coloured(shown))
+    const notes = [json !== null && (json === text ? 'JSON' : 'JSON, formatted'), hasControls(text) && ESCAPED]
+    return [body, notes.filter(Boolean).join(', ')]
   }
   const format = imageFormat(bytes)
   if (format) return image(bytes, format, label)
@@ -204,5 +212,6 @@ export function conflict(key, mine, theirs, acts, seen) {
 function conflictCause(key, theirs, seen) {
   if (seen === undefined && theirs) return [keyName(key), ' already exists']
   if (!theirs && hasExpired(seen)) return [keyName(key), ' has expired since you read it']
+  if (seen === null && theirs) return ['Another client has created ', keyName(key), ' since you found it absent']
   return ['Another client has ', theirs ? 'changed ' : 'deleted ', keyName(key), ' since you read it']
 }

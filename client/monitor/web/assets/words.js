@@ -4,6 +4,8 @@ const group = new Intl.NumberFormat('en-GB')
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' })
 const day = new Intl.DateTimeFormat('en-GB', { dateStyle: 'medium', timeStyle: 'medium' })
 
+const LAST_DATE = 8.64e15 // a Date holds no later time, but a key may expire later
+
 export const NONE = '–'
 
 export const number = n => group.format(n)
@@ -13,7 +15,7 @@ export const listed = names => (names.length < 2 ? names.join() : `${names.slice
 export const percent = share => `${(share * 100).toFixed(1)} %`
 export const rate = n => (n < 9.95 ? n.toFixed(1) : number(Math.round(n)))
 export const timeOfDay = at => clock.format(at)
-export const date = at => day.format(at)
+export const date = at => (at > LAST_DATE ? 'after the year 275760' : day.format(at))
 export const moment = at => (new Date(at).toDateString() === new Date().toDateString() ? timeOfDay(at) : date(at))
 export const stamp = text => `${clock.format(new Date(text))}.${text.match(/\.(\d{3})/)?.[1] ?? '000'}`
 
@@ -43,6 +45,9 @@ export function duration(ms) {
   const parts = [[Math.floor(s / 86400), 'd'], [Math.floor(s / 3600) % 24, 'h'], [Math.floor(s / 60) % 60, 'm'], [s % 60, 's']]
   return parts.filter(([n]) => n).map(part => part.join('')).join('')
 }
+
+// fromSpan turns a TTL that is written as by span, such as 1 h 29 min, into one that the API accepts.
+export const fromSpan = text => text.replace(/(?<=\d)\s+(?=[a-z])|(?<=[a-z])\s+(?=\d)/g, '').replace('min', 'm')
 
 // whenWritten formats the time at the start of a version, which is a UUIDv7. After a clock was ahead, versions stay
 // ahead.
@@ -89,11 +94,28 @@ export function asText(bytes) {
   }
 }
 
-// plainText is like asText, but also returns null for control characters other than tabs and line breaks.
+const CONTROL = /[^\P{Cc}\n\t\r]/gu // other than tabs and line breaks
+const CHARACTERS_PER_CONTROL = 8 // with more control characters, a value is taken for binary
+
+export const hasControls = text => text.search(CONTROL) >= 0
+
+// plainText is like asText, but also returns null if the text has many control characters.
 export function plainText(bytes) {
   const text = asText(bytes)
-  return /[^\P{Cc}\n\t\r]/u.test(text ?? '') ? null : text
+  const controls = text?.match(CONTROL)?.length ?? 0
+  return controls > Math.max(1, text?.length / CHARACTERS_PER_CONTROL) ? null : text
 }
+
+// escapeControls writes each control character as in \u{1b}, which is not an escape of JSON. It also escapes the
+// backslash of text that looks like that, so unescapeControls restores any text.
+export function escapeControls(text) {
+  const escape = character => `\\u{${character.charCodeAt(0).toString(16)}}`
+  return text.replace(/\\(?=u\{[0-9a-f]{1,2}\})/g, escape).replace(CONTROL, escape)
+}
+
+export const unescapeControls = text => text.replace(/\\u\{([0-9a-f]{1,2})\}/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+
+export const ESCAPED = 'control characters are written as in \\u{1b}'
 
 export const sameBytes = (a, b) => a.length === b.length && a.every((byte, i) => byte === b[i])
 export const startsWith = (key, prefix) => sameBytes(key.subarray(0, prefix.length), prefix)
