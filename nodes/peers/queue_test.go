@@ -177,6 +177,7 @@ func TestSend_SplitsMessages(t *testing.T) {
 		"long values":      {func(_ int, e *peers.Entry) { e.Request.Value = value[:len(value)/3] }, []int{2, 1}},
 		"oversized values": {func(_ int, e *peers.Entry) { e.Request.Value = value }, []int{1, 1}},
 		"its own message":  {func(i int, e *peers.Entry) { e.OwnMessage = i == 1 }, []int{1, 1, 2}},
+		"other holders":    {func(i int, e *peers.Entry) { e.Request.Priority[0] = byte(i / 2) }, []int{2, 2, 1}},
 	} {
 		r := newRemote(t)
 		r.router.Cork.During(func() {
