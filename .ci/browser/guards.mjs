@@ -120,6 +120,22 @@ export async function leftoverTTL(screen, cluster) {
   await screen.page.click('text=Put mine without a TTL')
   await screen.shows('#outcome', 'brief is stored on')
   assert.deepEqual([String(await stored(cluster, 'brief')), await expiry(cluster, 'brief')], ['mine', 0])
+
+  // A TTL that another client has renewed stays.
+  await fetch(`${url(cluster, 'brief')}?ttl=2s`, { method: 'PUT', body: 'session' })
+  await screen.page.click('#get')
+  await screen.edits('session')
+  await fetch(`${url(cluster, 'brief')}?ttl=1h`, { method: 'PUT', body: 'renewed' })
+  const renewed = await expiry(cluster, 'brief')
+  await screen.shows('#outcome', /expired/)
+  await screen.page.fill('#value', 'edited')
+  await screen.page.click('#put')
+  await screen.shows('#outcome', 'Another client has changed brief')
+  await screen.page.fill('#value', 'merged')
+  await screen.answer('dismiss', () => screen.page.click('text=Keep theirs'))
+  await screen.page.click('text=Overwrite with mine')
+  await screen.shows('#outcome', 'brief is stored on')
+  assert.deepEqual([String(await stored(cluster, 'brief')), await expiry(cluster, 'brief')], ['merged', renewed])
 }
 
 export async function fullCollection(screen, cluster) {
@@ -138,14 +154,18 @@ export async function fullCollection(screen, cluster) {
 }
 
 export async function deleteOfUnseenKey(screen, cluster) {
-  await screen.submit('get', 'newcomer')
-  await screen.shows('#outcome', 'Nothing is stored under this key')
-  await put(cluster, 'newcomer', 'unseen')
-  await screen.page.click('#delete')
-  await screen.shows('#outcome', 'Another client has created newcomer')
-  assert.equal(String(await stored(cluster, 'newcomer')), 'unseen')
-  await screen.page.click('text=Delete anyway')
-  await screen.shows('#outcome', 'newcomer is deleted from')
+  for (const verb of ['get', 'explain', 'history']) {
+    const key = `newcomer-${verb}`
+    await screen.submit(verb, key)
+    await screen.shows('#outcome', /Nothing is stored|absent|0 versions/)
+    await put(cluster, key, 'unseen')
+    await screen.page.click('#edit')
+    await screen.page.click('#delete')
+    await screen.shows('#outcome', `Another client has created ${key}`)
+    assert.equal(String(await stored(cluster, key)), 'unseen')
+    await screen.page.click('text=Delete anyway')
+    await screen.shows('#outcome', `${key} is deleted from`)
+  }
 }
 
 // historyKeepsValue checks that the editor keeps a value that is stored under no key, or under another one.

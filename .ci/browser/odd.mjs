@@ -4,11 +4,14 @@ import { Screen } from './screen.mjs'
 import { put, stored, url } from './values.mjs'
 
 export async function farExpiry(screen, cluster) {
-  await cluster.multi('linux', ['SET far-away x PXAT 9000000000000000'])
+  await cluster.multi('linux', ['SET far-away x PXAT 9223372036854775807'])
   await screen.page.fill('#browse-prefix', 'far-')
   await screen.shows('#browse-list li', 'far-away')
   await screen.submit('get', 'far-away')
   await screen.shows('#outcome', 'after the year 275760')
+  await screen.page.click('#delete')
+  await screen.page.click('#outcome >> text=Undo')
+  await screen.shows('#outcome', 'far-away is stored on')
   await screen.page.fill('#browse-prefix', '')
 }
 
@@ -19,10 +22,10 @@ export async function controlCharacters(screen, cluster) {
   await screen.edits(String.raw`an \u{1b}[31merror\u{1b}[0m in the log of C:\u{5c}u{1b}\, with a zero\u{0}`)
   await screen.shows('#value-kind', 'control characters')
   await page.press('#value', 'Control+End')
-  await page.keyboard.type(String.raw` and a bell\u{7}`)
+  await page.keyboard.type(String.raw` and a bell\u{7} in the caf\u{e9}`)
   await page.click('#put')
   await screen.shows('#outcome', 'coloured is stored on')
-  assert.equal(String(await stored(cluster, 'coloured')), 'an \x1b[31merror\x1b[0m in the log of C:\\u{1b}\\, with a zero\0 and a bell\x07')
+  assert.equal(String(await stored(cluster, 'coloured')), 'an \x1b[31merror\x1b[0m in the log of C:\\u{1b}\\, with a zero\0 and a bell\x07 in the caf\\u{e9}')
 
   await put(cluster, 'rubout', '{"$dht":"hash","value":{"name":"Ada\x7f"}}')
   await screen.submit('get', 'rubout')

@@ -39,7 +39,7 @@ export class Editor {
 
   // open replaces the contents with a stored value, or with nothing.
   open(found) {
-    this.#ttl.value = found?.expires ? duration(found.expires - Date.now()) : ''
+    this.setExpiry(found?.expires)
     this.value = found?.value ?? new Uint8Array()
     this.markSaved(this.snapshot(), found?.expires)
   }
@@ -100,10 +100,9 @@ export class Editor {
     return expires && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl: fromSpan(ttl) }
   }
 
-  clearTTL() {
-    this.#ttl.value = ''
-    this.#ttlEdits++
-    this.#draw()
+  // setExpiry shows the time that is left until expires, or no TTL.
+  setExpiry(expires) {
+    this.#ttl.value = expires ? duration(expires - Date.now()) : ''
   }
 
   #hasTypedTTL(since) {

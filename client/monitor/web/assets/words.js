@@ -47,7 +47,7 @@ export function duration(ms) {
 }
 
 // fromSpan turns a TTL that is written as by span, such as 1 h 29 min, into one that the API accepts.
-export const fromSpan = text => text.replace(/(?<=\d)\s+(?=[a-z])|(?<=[a-z])\s+(?=\d)/g, '').replace('min', 'm')
+export const fromSpan = text => text.replace(/(?<=\d)\s+(?=[a-z])|(?<=[a-z])\s+(?=\d)/g, '').replace(/min(?![a-z])/, 'm')
 
 // whenWritten formats the time at the start of a version, which is a UUIDv7. After a clock was ahead, versions stay
 // ahead.
@@ -106,14 +106,16 @@ export function plainText(bytes) {
   return controls > Math.max(1, text?.length / CHARACTERS_PER_CONTROL) ? null : text
 }
 
+const ESCAPE = /\\u\{(1?[0-9a-f]|7f|[89][0-9a-f]|5c)\}/g // of a control character or a backslash
+
 // escapeControls writes each control character as in \u{1b}, which is not an escape of JSON. It also escapes the
 // backslash of text that looks like that, so unescapeControls restores any text.
 export function escapeControls(text) {
   const escape = character => `\\u{${character.charCodeAt(0).toString(16)}}`
-  return text.replace(/\\(?=u\{[0-9a-f]{1,2}\})/g, escape).replace(CONTROL, escape)
+  return text.replace(ESCAPE, lookalike => escape('\\') + lookalike.slice(1)).replace(CONTROL, escape)
 }
 
-export const unescapeControls = text => text.replace(/\\u\{([0-9a-f]{1,2})\}/g, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
+export const unescapeControls = text => text.replace(ESCAPE, (_, hex) => String.fromCharCode(parseInt(hex, 16)))
 
 export const ESCAPED = 'control characters are written as in \\u{1b}'
 
