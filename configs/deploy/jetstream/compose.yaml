@@ -4,7 +4,7 @@
 name: dht-jetstream
 
 x-server: &server
-  image: nats:2.12
+  image: nats:2.15
   restart: unless-stopped
 
 x-node: &node
