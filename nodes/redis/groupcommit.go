@@ -60,8 +60,8 @@ func (g *groupCommitter) hold(c *call) bool {
 		// The next commands must be queued, so the block opens now. Only the reply is held.
 		s.openBlock()
 		h.cmd = &handler{name: c.cmd.name, counts: c.cmd.counts, reply: replyOK}
-	// The EXEC takes the queued block with it, so that the next held commands are outside MULTI again. A
-	// group must not fail for a watched key.
+	// The EXEC takes the queued block with it, so that the next held commands are outside MULTI again.
+	// A group must not fail for a watched key.
 	case c.cmd.name == "EXEC" && len(c.Args) == 1 && len(s.watched) == 0 && g.canGroupBlock(s.block):
 		h.block = s.block
 		h.unit = h.block.calls

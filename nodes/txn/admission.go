@@ -50,7 +50,7 @@ func (m *Manager) admit(t *Txn) (end func(), err error) {
 	}
 
 	ticket := &ticket{
-		keys:    min(keys, MaxGroupKeys), // a commit locks no more at a time
+		keys:    min(keys, MaxGroupKeys), // so that one of any size fits the limit
 		limit:   wideKeysPerStep * int(1+m.writeTime(t.Keys[0])/stepTime),
 		granted: make(chan struct{}),
 	}
