@@ -195,7 +195,7 @@ func TestManual_ReadmeSecured(t *testing.T) {
 		"dht explain greeting":                     {"The key belongs to linux, android and mac.…"},
 		"dht monitor dht.put":                      {"14:29:40.449 put    greeting … stored…"},
 		"dht --tcp 127.0.0.1:7401 put greeting hi": {"stored on … and …"},
-		`nats req dht.put '{"key":"greeting","value":"hello"}' --replies 3`: {
+		`nats req dht.put '{"key":"greeting","value":"hello"}' --replies 3 --reply-timeout 2s`: {
 			`{"node":"linux","status":"stored",…}`,
 			`{"node":"mac","status":"left",…}`,
 			`{"node":"android","status":"left",…}`,
