@@ -91,7 +91,9 @@ func (k intentKeys) resolve(key []byte, done func(error)) {
 			k.abort(in, done)
 		case lookups.join(lockedKey{in, done}):
 			failed := func(err error) { allDone(lookups.take(in.Transaction))(err) }
-			k.find(in, in.Primary, failed, func(primary *keyIntent) { k.resolveBy(primary, lookups.take(in.Transaction)) })
+			k.find(in, in.Primary, failed, func(primary *keyIntent) {
+				k.resolveBy(primary, lookups.take(in.Transaction))
+			})
 		}
 	})
 }

@@ -18,7 +18,8 @@ import (
 
 func isLarge(keys [][]byte) bool { return len(keys) > MaxGroupKeys }
 
-// inLockOrder returns the keys of a large transaction sorted, and any others as they are.
+// inLockOrder returns the keys of a large transaction sorted. Any others keep their order, on which
+// [Txn.OrderSuffices] relies.
 func inLockOrder(keys [][]byte) [][]byte {
 	if !isLarge(keys) {
 		return keys
@@ -36,8 +37,8 @@ func partsOf(keys [][]byte) [][][]byte {
 
 const keysPerPart = 1024
 
-// awaitLowest waits until the first of keys is not locked, unless they are too few to be worth the round trip. It returns
-// [coordinator.ErrConflict] if that takes too long, and leaves any other error to the read of all keys.
+// awaitLowest waits until the first of keys is not locked, unless they are too few to be worth the round trip. It
+// returns [coordinator.ErrConflict] if that takes too long, and leaves any other error to the read of all keys.
 func (a *attempts) awaitLowest(keys [][]byte) error {
 	if len(keys) <= keysPerPart {
 		return nil

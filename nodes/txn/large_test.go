@@ -1,6 +1,8 @@
 package txn
 
 import (
+	"bytes"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -9,6 +11,7 @@ import (
 	"dht/events"
 	"dht/events/intent"
 	"dht/nodes/paxos"
+	"dht/nodes/peers"
 	"dht/nodes/replica"
 )
 
@@ -71,4 +74,17 @@ func TestLarge_WaitsForAHold(t *testing.T) {
 		f.wantResult(s, nil)
 		f.wantReplies(s, "1 11")
 	})
+}
+
+// Pipelined reads that fit into one message take effect in the order in which they are sent, so that must be their own.
+func TestInLockOrder(t *testing.T) {
+	few := keys(numbered("m", peers.MaxRequests))
+	if got := inLockOrder(few); !slices.EqualFunc(got, keys(numbered("m", len(few))), bytes.Equal) {
+		t.Errorf("%d keys were reordered", len(few))
+	}
+
+	many := keys(numbered("m", MaxGroupKeys+1))
+	if got := inLockOrder(many); len(got) != len(many) || !slices.IsSortedFunc(got, bytes.Compare) {
+		t.Errorf("%d keys were not sorted", len(many))
+	}
 }
