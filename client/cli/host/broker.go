@@ -33,8 +33,8 @@ func (n *Node) openBroker(ctx context.Context) (err error) {
 		return err
 	}
 
-	n.parts = append(n.parts, part{"nats server", n.broker.Close})
-	n.addWatchers(n.runMesh)
+	n.life.addPart("nats server", n.broker.Close)
+	n.life.addWatchers(n.runMesh)
 	return nil
 }
 

@@ -17,14 +17,14 @@ import (
 var ErrBusClosed = errors.New("a NATS connection has closed for good")
 
 // reportClose is the last option of each NATS connection of the node. It leaves a handler of [Options.NATS] in place.
-func (n *Node) reportClose(o *nats.Options) error {
+func (c *connector) reportClose(o *nats.Options) error {
 	if o.ClosedCB != nil {
 		return nil
 	}
 
 	o.NoCallbacksAfterClientClose = true
 	o.ClosedCB = func(conn *nats.Conn) {
-		chans.TrySend(n.busClosed, fmt.Errorf("%w: %s: %v", ErrBusClosed, conn.Opts.Name, conn.LastError()))
+		chans.TrySend(c.closed, fmt.Errorf("%w: %s: %v", ErrBusClosed, conn.Opts.Name, conn.LastError()))
 	}
 	return nil
 }
@@ -33,10 +33,10 @@ func (n *Node) reportClose(o *nats.Options) error {
 func (n *Node) watchBusClosed(ctx context.Context) {
 	select {
 	case <-ctx.Done():
-	case err := <-n.busClosed:
+	case err := <-n.connector.closed:
 		hasStopped := errors.Is(n.journal.Ready(), events.ErrStopped) || n.journal.Err() != nil
 		if !hasStopped && !n.journal.IsDamaged() {
-			n.fail(err)
+			n.life.fail(err)
 			return
 		}
 

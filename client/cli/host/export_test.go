@@ -40,6 +40,6 @@ func KnownAbsent(n *Node, peer string) bool {
 
 // BeforeStoreCloses makes [Node.Close] call f between closing the bus and closing the store.
 func BeforeStoreCloses(n *Node, f func()) {
-	i := slices.IndexFunc(n.parts, func(p part) bool { return p.name == "store" })
-	n.parts = slices.Insert(n.parts, i+1, part{"test", func() error { f(); return nil }})
+	i := slices.IndexFunc(n.life.parts, func(p part) bool { return p.name == "store" })
+	n.life.parts = slices.Insert(n.life.parts, i+1, part{"test", func() error { f(); return nil }})
 }

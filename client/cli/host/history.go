@@ -58,7 +58,7 @@ func (n *Node) openSnapshots() func(prefix, body []byte) ([]byte, error) {
 	})
 
 	// The jobs end with the watchers, before the connections that they use.
-	n.addWatchers(func(ctx context.Context) {
+	n.life.addWatchers(func(ctx context.Context) {
 		<-ctx.Done()
 		server.Close()
 		_ = closeClient() // it has only read

@@ -136,8 +136,9 @@ func (n *Node) openStore(ctx context.Context, m *placement.Map, calendar *events
 		return err
 	}
 
-	n.parts = append(n.parts, part{"store", n.journal.Close})
-	n.addWatchers(n.watchData, n.logDiskFaults, n.recordFirstKey, n.journal.expiries.announceOverdue)
+	n.life.addPart("store", n.journal.Close)
+	n.life.addWatchers(n.watchData, n.logDiskFaults, n.journal.expiries.announceOverdue)
+	n.life.addWatchers(func(ctx context.Context) { n.record.noteFirstKey(ctx, n.node) })
 	if err := loadFromJournal(n.journal.Journal, n.settings, n.usersFile); err != nil {
 		return err
 	}

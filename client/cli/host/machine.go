@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"dht/configs"
 	"dht/configs/remembered"
@@ -17,6 +18,7 @@ import (
 	"dht/nodes/origin"
 	"dht/nodes/placement"
 	"dht/nodes/redis/local"
+	"dht/nodes/replica"
 )
 
 // The configuration directory has a record of where each node last ran on this machine; see [configs.Machine]. It
@@ -97,60 +99,84 @@ func lastRun(m configs.Machine) origin.LastRun {
 	}
 }
 
-// recordRun notes in the configuration directory how the node runs.
-func (n *Node) recordRun() {
-	n.changeRecord(func(m *configs.Machine) {
-		m.OwnAddress = n.settingsFile.ownAddress
-		m.Redis = n.o.Redis
-		if n.journal.inStream() {
+// machineRecord keeps the record of a running node up to date.
+type machineRecord struct {
+	config         *configs.Config
+	self           configs.Node
+	isDirNamed     bool // the user has named the data directory
+	hasCurrentMaps bool // the running cluster has supplied the maps; see [Options.Maps]
+	journal        *journal
+	log            *slog.Logger
+
+	mu sync.Mutex // serializes updates
+}
+
+// newMachineRecord returns the record of self, which [chooseDataDir] has returned for o.Node.
+func newMachineRecord(o Options, self configs.Node, j *journal) *machineRecord {
+	return &machineRecord{
+		config:         o.Config,
+		self:           self,
+		isDirNamed:     o.Node.Data != "",
+		hasCurrentMaps: len(o.Maps) > 0,
+		journal:        j,
+		log:            o.Logger,
+	}
+}
+
+// noteRun records how the node runs.
+func (r *machineRecord) noteRun(node *replica.Node, ownAddress, redis string) {
+	r.update(func(m *configs.Machine) {
+		m.OwnAddress = ownAddress
+		m.Redis = redis
+		if r.journal.inStream() {
 			m.Data = ""
 			m.Previous = ""
 		}
 	})
-	if n.journal.inStream() {
+	if r.journal.inStream() {
 		return
 	}
 
-	if err := remembered.SaveIdentity(n.config, n.config.DataFolder(n.self)); err != nil {
-		n.log.Warn("cannot record the cluster's identity in the data directory", "err", err)
+	if err := remembered.SaveIdentity(r.config, r.config.DataFolder(r.self)); err != nil {
+		r.log.Warn("cannot record the cluster's identity in the data directory", "err", err)
 	}
-	n.recordDataDir()
+	r.noteDataDir(node)
 }
 
-// recordDataDir notes the node's data directory in the record of the machine. Until the node serves from that
-// directory, the record keeps the last one, so that the node returns there.
-func (n *Node) recordDataDir() {
-	if n.journal.inStream() {
+// noteDataDir records the node's data directory. Until the node serves from that directory, the record keeps the last
+// one, so that the node returns there.
+func (r *machineRecord) noteDataDir(node *replica.Node) {
+	if r.journal.inStream() {
 		return
 	}
 
-	dir, _ := filepath.Abs(n.config.DataFolder(n.self))
-	n.changeRecord(func(m *configs.Machine) {
-		serves := n.node.Missing() == nil && !n.node.Refilling()
+	dir, _ := filepath.Abs(r.config.DataFolder(r.self))
+	r.update(func(m *configs.Machine) {
+		serves := node.Missing() == nil && !node.Refilling()
 		if m.Data != dir && (m.Data == "" || serves) {
 			m.Previous = m.Data
 			m.Data = dir
 		}
 		// A user who names the default directory has chosen it over the previous one. A node that merely falls back to
 		// it, as when a disk is not mounted, has not.
-		if named := n.o.Node.Data != ""; named && m.Data == n.config.DefaultDataFolder(n.self) {
+		if r.isDirNamed && m.Data == r.config.DefaultDataFolder(r.self) {
 			m.Previous = ""
 		}
 	})
 }
 
-// recordMaps notes the node's maps in the record of the machine, and whether any keys are left to move.
-func (n *Node) recordMaps() {
-	view := n.node.Members().View()
-	if n.node.Missing() != nil {
+// noteMaps records the node's maps, and whether any keys are left to move.
+func (r *machineRecord) noteMaps(node *replica.Node) {
+	view := node.Members().View()
+	if node.Missing() != nil {
 		return
 	}
 
-	n.changeRecord(func(m *configs.Machine) {
+	r.update(func(m *configs.Machine) {
 		// A later map in the record shows that the store was restored, unless the running cluster has supplied the maps.
-		saved := remembered.Maps(n.config, n.self.Name)
+		saved := remembered.Maps(r.config, r.self.Name)
 		isBehind := view.Map.Epoch() < m.SettledMap.Epoch || (saved != nil && view.Map.Epoch() < saved[0].Epoch())
-		if isBehind && len(n.o.Maps) == 0 {
+		if isBehind && !r.hasCurrentMaps {
 			return
 		}
 
@@ -159,28 +185,28 @@ func (n *Node) recordMaps() {
 		}
 		if earlier := view.EarlierInUse(); earlier != nil {
 			maps := clustersOf(append([]*placement.Map{view.Map}, earlier...))
-			if err := remembered.SaveMaps(n.config, n.self.Name, maps); err != nil {
-				n.log.Debug("cannot save the cluster map beside the cluster file", "err", err)
+			if err := remembered.SaveMaps(r.config, r.self.Name, maps); err != nil {
+				r.log.Debug("cannot save the cluster map beside the cluster file", "err", err)
 			}
 		}
 	})
 }
 
-// recordFirstKey waits until the node has stored a record or stops, and then updates the record of the machine.
-func (n *Node) recordFirstKey(ctx context.Context) {
-	for n.journal.Newest().IsZero() && sleep.For(ctx, n.node.UntilHeartbeat()) == nil {
+// noteFirstKey waits until the node has stored a key or stops, and then updates the record.
+func (r *machineRecord) noteFirstKey(ctx context.Context, node *replica.Node) {
+	for r.journal.Newest().IsZero() && sleep.For(ctx, node.UntilHeartbeat()) == nil {
 	}
-	n.changeRecord(func(*configs.Machine) {})
+	r.update(func(*configs.Machine) {})
 }
 
-// changeRecord updates the record of the machine, unless the configuration directory is read-only. Each update also
-// notes whether the node has ever held a key.
-func (n *Node) changeRecord(change func(*configs.Machine)) {
-	n.recordMu.Lock()
-	defer n.recordMu.Unlock()
+// update changes the record, unless the configuration directory is read-only. Each update also notes whether the node
+// has ever held a key.
+func (r *machineRecord) update(change func(*configs.Machine)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
 
-	m := n.config.Machine(n.self.Name)
-	m.NeverHeldKeys = !lastRun(m).HeldKeys && n.journal.Newest().IsZero()
+	m := r.config.Machine(r.self.Name)
+	m.NeverHeldKeys = !lastRun(m).HeldKeys && r.journal.Newest().IsZero()
 	change(&m)
 
 	unstarted := ""
@@ -188,8 +214,8 @@ func (n *Node) changeRecord(change func(*configs.Machine)) {
 		unstarted = m.Unstarted
 		m.Unstarted = ""
 	}
-	if err := n.config.SaveMachine(n.self.Name, m); err != nil {
-		n.log.Debug("cannot update the record of the machine beside the cluster file", "err", err)
+	if err := r.config.SaveMachine(r.self.Name, m); err != nil {
+		r.log.Debug("cannot update the record of the machine beside the cluster file", "err", err)
 	} else if unstarted != "" {
 		_ = os.Remove(unstarted) // it may belong to another user
 	}

@@ -73,7 +73,7 @@ const refillLogDelay = 3 * time.Second
 func (n *Node) Filled(ctx context.Context) error {
 	logged := false
 	for start := time.Now(); n.node.Refilling() || cmp.Or(n.meeting.err(), n.checkLogins()) != nil; {
-		if len(n.failed) > 0 {
+		if len(n.life.failed) > 0 {
 			return fmt.Errorf("%w before it was ready", events.ErrStopped)
 		}
 		if n.node.Missing() != nil {

@@ -62,7 +62,7 @@ func (n *Node) listenLocal() error {
 	}
 
 	n.localRedis = listener
-	n.parts = append(n.parts, listenerPart("local Redis address", listener))
+	n.life.addPart("local Redis address", closeListener(listener))
 	return nil
 }
 
@@ -76,14 +76,14 @@ func (n *Node) redisError() string {
 	return ""
 }
 
-// listenerPart returns the part for a listener that the Redis server may close first.
-func listenerPart(name string, listener net.Listener) part {
-	return part{name, func() error {
+// closeListener adapts a listener, which the Redis server may close first, for [lifecycle.addPart].
+func closeListener(listener net.Listener) func() error {
+	return func() error {
 		if err := listener.Close(); !errors.Is(err, net.ErrClosed) {
 			return err
 		}
 		return nil
-	}}
+	}
 }
 
 // openRedis creates the Redis server, which is also the node's TCP server.
@@ -91,7 +91,7 @@ func (n *Node) openRedis(listener net.Listener, c *coordinator.Coordinator, tran
 	plain *gateway.Gateway) error {
 	open := func(o redis.Options) {
 		n.redis = redis.New(listener, n.pool, c, o)
-		n.parts = append(n.parts, part{"tcp", n.redis.Close})
+		n.life.addPart("tcp", n.redis.Close)
 	}
 	o := n.redisOptions()
 	o.Transactions = transactions
@@ -122,10 +122,10 @@ func (n *Node) serveCensus(census *bus.Census, channels *bus.Channels) error {
 		if err != nil {
 			return fmt.Errorf("subscribe to the counts of subscribers: %w", err)
 		}
-		n.parts = append(n.parts, part{"counts of subscribers", func() error {
+		n.life.addPart("counts of subscribers", func() error {
 			_ = sub.Unsubscribe() // fails only if the connection is closed
 			return nil
-		}})
+		})
 		return nil
 	}
 	if err := keep(census.SubscribeToAnnouncements(n.redis.AnswerAnnouncement)); err != nil {
@@ -168,7 +168,7 @@ func (n *Node) openChannels() *bus.Channels {
 	channels.Do = func(op events.Op, r events.Request, within time.Duration, reply func(events.Answer, error)) {
 		n.bus.Coordinator.Do(op, r, within, reply) // n.bus is opened after the Redis server
 	}
-	n.parts = append(n.parts, part{"channels on the bus", channels.Close})
+	n.life.addPart("channels on the bus", channels.Close)
 	return channels
 }
 

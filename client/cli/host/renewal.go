@@ -41,7 +41,7 @@ func (n *Node) openCertificates(dir string) (err error) {
 	revoker.Load()
 
 	n.renewer = n.newRenewer(dir)
-	n.addWatchers(n.certificate.watch, n.renewer.Run, revoker.Run)
+	n.life.addWatchers(n.certificate.watch, n.renewer.Run, revoker.Run)
 
 	// A verb is a named management request that the node answers.
 	n.verbs.handle(renewal.Verb, n.renewer.Handle)
@@ -65,7 +65,7 @@ func (n *Node) newRenewer(dir string) *renewal.Renewer {
 		UntilPoll:      n.untilPoll,
 		CanStore:       func() bool { return n.journal.isInPlace() },
 		Members:        func() []string { return withRejoinable(n.node.Members().View().Names(), n.settings) },
-		Replaced:       func() { n.fail(ErrCAReplaced) },
+		Replaced:       func() { n.life.fail(ErrCAReplaced) },
 		Deposited:      n.settings.Deposited,
 		CertifiedHosts: func(name string) ([]string, error) { return setup.CertifiedHosts(n.config, name) },
 		Known: func(name string) bool { // with a journal in a stream, the settings may have been lost

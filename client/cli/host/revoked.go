@@ -28,13 +28,13 @@ func (n *Node) checkRevoked(ctx context.Context) error {
 		if n.node.Map().Index(n.self.Name) >= 0 || !n.node.HasHandedOver() {
 			return nil, fmt.Errorf("%w: %s has not left the cluster", events.ErrRefused, n.self.Name)
 		}
-		n.fail(standing.Revoke())
+		n.life.fail(standing.Revoke())
 		return nil, nil
 	})
 
-	n.addWatchers(func(ctx context.Context) {
+	n.life.addWatchers(func(ctx context.Context) {
 		if err := standing.Watch(ctx, inContact, n.node.UntilHeartbeat); err != nil {
-			n.fail(err)
+			n.life.fail(err)
 		}
 	})
 

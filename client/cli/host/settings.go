@@ -70,7 +70,7 @@ func (n *Node) loadSettings() (err error) {
 		Down:  func() []string { return n.node.Members().Down(n.node.Clock.Now()) },
 		Apply: func() { _ = n.settleSettings() }, // watchSettings reports and retries a failure to save
 	}, n.verbs.handle)
-	n.addWatchers(n.watchSettings, n.syncSettings)
+	n.life.addWatchers(n.watchSettings, n.syncSettings)
 	return nil
 }
 
@@ -125,7 +125,7 @@ func (n *Node) watchSettings(ctx context.Context) {
 		mapChanged := n.node.MapChanged()
 		// The store keeps earlier maps for as long as a change of the map is moving keys.
 		moving := len(n.journal.Maps()) > 1
-		n.recordMaps()
+		n.record.noteMaps(n.node)
 		err := n.settleSettings()
 		if err != nil && !failing {
 			n.log.Warn("the settings are in effect, but would be lost in a restart", "err", err)
