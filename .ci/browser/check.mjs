@@ -6,8 +6,8 @@ import { Cluster, keyOf, names } from './cluster.mjs'
 import { changedElsewhere, changedInFlight, exactBytes, unsaved, uploadBeside } from './editing.mjs'
 import { afterCut, deletedKeys, nodeReturns } from './following.mjs'
 import {
-  brokenCollection, deleteOfUnseenKey, expiredKey, fullCollection, historyKeepsValue, leftoverTTL, oneActionAtATime,
-  spelledTTL, typedTTL,
+  brokenCollection, deleteOfUnseenKey, deleteOfUnseenVersion, expiredKey, fullCollection, historyKeepsValue,
+  leftoverTTL, oneActionAtATime, overwrittenTTL, spelledTTL, typedTTL,
 } from './guards.mjs'
 import { login } from './login.mjs'
 import { controlCharacters, farExpiry, withoutStorage } from './odd.mjs'
@@ -466,8 +466,8 @@ try {
     json, undo, pauseAndFilter, nodeDies, serverDies, keyboardOnly, deletes, deleteKeepsCondition, links, unsaved,
     changedElsewhere, changedInFlight, exactBytes, uploadBeside, files, images, neverScript, collections,
     brokenCollection, typedTTL, expiredKey, oneActionAtATime, bySubject, resume, failedGet, nodeReturns, deletedKeys,
-    afterCut, tree, search, spelledTTL, leftoverTTL, fullCollection, deleteOfUnseenKey, historyKeepsValue, farExpiry,
-    controlCharacters, explanationFollowsNodes, manyTabs, unanswered,
+    afterCut, tree, search, spelledTTL, leftoverTTL, overwrittenTTL, fullCollection, deleteOfUnseenKey,
+    deleteOfUnseenVersion, historyKeepsValue, farExpiry, controlCharacters, explanationFollowsNodes, manyTabs, unanswered,
   ]
   for (const step of steps) {
     console.time(step.name)

@@ -117,7 +117,8 @@ export async function leftoverTTL(screen, cluster) {
   await screen.shows('#stale', 'has expired since you opened it')
   await screen.page.fill('#value', 'mine')
   await screen.page.click('#put')
-  await screen.page.click('text=Put mine without a TTL')
+  await screen.shows('#outcome', 'Unless you type a TTL, your value does not expire')
+  await screen.page.click('text=Put mine anyway')
   await screen.shows('#outcome', 'brief is stored on')
   assert.deepEqual([String(await stored(cluster, 'brief')), await expiry(cluster, 'brief')], ['mine', 0])
 
@@ -136,6 +137,37 @@ export async function leftoverTTL(screen, cluster) {
   await screen.page.click('text=Overwrite with mine')
   await screen.shows('#outcome', 'brief is stored on')
   assert.deepEqual([String(await stored(cluster, 'brief')), await expiry(cluster, 'brief')], ['merged', renewed])
+}
+
+// overwrittenTTL checks that a put after a conflict has the typed TTL, or else the expiry time of what it replaces.
+export async function overwrittenTTL(screen, cluster) {
+  const { page } = screen
+  const renew = (ttl, body) => fetch(`${url(cluster, 'lease')}?ttl=${ttl}`, { method: 'PUT', body })
+  await renew('1m', 'first')
+  await screen.submit('get', 'lease')
+  await screen.edits('first')
+  await page.fill('#value', 'mine')
+  await renew('10m', 'second')
+  await page.click('#put')
+  await screen.shows('#outcome', /second.*your value keeps their expiry time/s)
+
+  await renew('2h', 'third')
+  const renewed = await expiry(cluster, 'lease')
+  await page.click('text=Overwrite with mine')
+  await screen.shows('#outcome', 'third')
+  await page.click('text=Overwrite with mine')
+  await screen.shows('#outcome', 'lease is stored on')
+  assert.deepEqual([String(await stored(cluster, 'lease')), await expiry(cluster, 'lease')], ['mine', renewed])
+  assert.match(await page.inputValue('#ttl'), /^(2h|1h59m)/)
+
+  await renew('1h', 'fourth')
+  await page.fill('#value', 'for ever')
+  await page.click('#put')
+  await screen.shows('#outcome', 'fourth')
+  await page.fill('#ttl', 'none')
+  await page.click('text=Overwrite with mine')
+  await screen.shows('#outcome', 'lease is stored on')
+  assert.deepEqual([String(await stored(cluster, 'lease')), await expiry(cluster, 'lease')], ['for ever', 0])
 }
 
 export async function fullCollection(screen, cluster) {
@@ -166,6 +198,35 @@ export async function deleteOfUnseenKey(screen, cluster) {
     await screen.page.click('text=Delete anyway')
     await screen.shows('#outcome', `${key} is deleted from`)
   }
+}
+
+// deleteOfUnseenVersion checks that Delete respects what Explain or History has shown while the editor has another key.
+export async function deleteOfUnseenVersion(screen, cluster) {
+  const { page } = screen
+  await put(cluster, 'other', 'carried')
+  for (const [verb, shows] of [['explain', 'belongs to'], ['history', /versions? of/]]) {
+    const key = `changing-${verb}`
+    const inspect = async () => {
+      await put(cluster, key, 'shown')
+      await screen.submit('get', 'other')
+      await screen.edits('carried')
+      await page.fill('#key', key)
+      await page.click(`#${verb}`)
+      await screen.shows('#outcome', shows)
+      await page.click('#edit')
+    }
+
+    await inspect()
+    await page.click('#delete')
+    await screen.shows('#outcome', `${key} is deleted from`)
+
+    await inspect()
+    await put(cluster, key, 'unseen')
+    await page.click('#delete')
+    await screen.shows('#outcome', `Another client has changed ${key}`)
+    assert.equal(String(await stored(cluster, key)), 'unseen')
+  }
+  await page.click('#discard')
 }
 
 // historyKeepsValue checks that the editor keeps a value that is stored under no key, or under another one.

@@ -86,6 +86,23 @@ async function becomesReader(screen, machine) {
   assert.equal(await screen.page.isEditable('#value'), false)
 }
 
+// adminIsDemoted checks that the history closes when the user may not see it any more.
+async function adminIsDemoted(browser, machine) {
+  const screen = await visit(browser, machine)
+  await logIn(screen, await machine.addUser('eve', '--role', 'admin'))
+  await machine.run('put', 'notes/plan', 'first draft')
+  await machine.run('put', 'notes/plan', 'final')
+  await screen.shows('#link', 'live')
+  await screen.submit('history', 'notes/plan')
+  await screen.shows('#revisions', 'first draft')
+
+  await machine.run('users', 'set', 'eve', '--role', 'writer')
+  await screen.shows('#user', 'eve writer')
+  assert.doesNotMatch(await screen.page.textContent('#box') + await screen.page.textContent('#outcome'), /first draft|versions of/)
+  assert.ok(await screen.page.isVisible('#put'))
+  assert.deepEqual(screen.problems, [])
+}
+
 // limitedUser checks that a flood of others' requests leaves neither lines nor counts.
 async function limitedUser(browser, machine) {
   const screen = await visit(browser, machine)
@@ -140,6 +157,7 @@ export async function login(browser, binary, dir) {
     await passwordChanges(screen, machine)
     assert.deepEqual(screen.problems, [])
 
+    await adminIsDemoted(browser, machine)
     await limitedUser(browser, machine)
     await monitor(browser, machine)
     await withoutStorage(browser, machine)

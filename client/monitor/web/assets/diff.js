@@ -2,7 +2,7 @@
 
 import { el } from './dom.js'
 import { pretty } from './json.js'
-import { legible, plural } from './words.js'
+import { escapeControls, hasControls, legible, plural } from './words.js'
 
 const MAX_CELLS = 4_000_000 // of the table of common subsequences; a larger change is shown as a replacement
 const MAX_ROWS = 2000
@@ -38,7 +38,8 @@ function edits(a, b) {
 
 // diff returns an element that shows how before became after.
 function diff(before, after) {
-  const all = edits(...[before, after].map(text => (text ? text.split('\n') : [])))
+  const escape = hasControls(before) || hasControls(after) ? escapeControls : text => text // as the editor does
+  const all = edits(...[before, after].map(text => (text ? escape(text).split('\n') : [])))
   const near = i => i >= 0 && all.slice(Math.max(0, i - CONTEXT), i + CONTEXT + 1).some(([name]) => name !== 'span')
   const rows = all.flatMap((row, i) => (near(i) ? [row] : !i || near(i - 1) ? [['i', '⋯']] : []))
   if (rows.length > MAX_ROWS) rows.splice(MAX_ROWS, Infinity, ['i', plural(rows.length - MAX_ROWS, 'more line')])

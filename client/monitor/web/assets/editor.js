@@ -39,7 +39,7 @@ export class Editor {
 
   // open replaces the contents with a stored value, or with nothing.
   open(found) {
-    this.setExpiry(found?.expires)
+    this.#setExpiry(found?.expires)
     this.value = found?.value ?? new Uint8Array()
     this.markSaved(this.snapshot(), found?.expires)
   }
@@ -92,20 +92,34 @@ export class Editor {
     this.#area.setSelectionRange(position(start), position(end))
   }
 
-  // expiry is the argument for api.put. A TTL that was not typed keeps its expiry time, even if that has passed.
-  get expiry() {
+  // expiryOver returns the argument for api.put. Unless a TTL was typed, the value keeps the expiry time of the one that
+  // it replaces. replaced is null or undefined if there is none.
+  expiryOver(replaced) {
     const ttl = this.#ttl.value.trim()
-    if (/^(none|never)?$/i.test(ttl)) return {}
-    const { expires } = this.#saved
-    return expires && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl: fromSpan(ttl) }
+    // After a put with a TTL, the expiry time is unknown if it could not be read back.
+    const isStillTyped = ttl && !this.#saved.expires
+    if (!this.hasTypedTTL && !isStillTyped) return { expires: replaced?.expires }
+    return /^(none|never)?$/i.test(ttl) ? {} : { ttl: fromSpan(ttl) }
+  }
+
+  // showKeptExpiry shows the expiry time of the saved value, unless a TTL has been typed since.
+  showKeptExpiry() {
+    if (this.hasTypedTTL) return
+    this.#setExpiry(this.#saved.expires)
+    this.#saved.ttl = this.#ttl.value
   }
 
   // setExpiry shows the time that is left until expires, or no TTL.
-  setExpiry(expires) {
+  #setExpiry(expires) {
     this.#ttl.value = expires ? duration(expires - Date.now()) : ''
   }
 
-  #hasTypedTTL(since) {
+  // hasTypedTTL reports whether the user has typed a TTL since the value was read or written.
+  get hasTypedTTL() {
+    return this.#hasTypedTTLSince(this.#saved)
+  }
+
+  #hasTypedTTLSince(since) {
     return this.#ttlEdits !== since.ttlEdits && Boolean(this.#ttl.value || since.ttl)
   }
 
@@ -113,7 +127,7 @@ export class Editor {
   // that was typed.
   setKeyIsOther(isOther) {
     this.#keyIsOther = isOther
-    if (!this.#hasTypedTTL(this.#saved)) this.#ttl.value = isOther ? '' : this.#saved.ttl
+    if (!this.hasTypedTTL) this.#ttl.value = isOther ? '' : this.#saved.ttl
     this.#draw()
   }
 
@@ -122,7 +136,7 @@ export class Editor {
   }
 
   changedSince(snapshot) {
-    return this.#hasOtherValue(snapshot) || this.#hasTypedTTL(snapshot)
+    return this.#hasOtherValue(snapshot) || this.#hasTypedTTLSince(snapshot)
   }
 
   #hasOtherValue({ text, bytes, newline }) {

@@ -209,6 +209,12 @@ export function conflict(key, mine, theirs, acts, seen) {
   ]
 }
 
+// keptExpiry says when a value will expire that replaces theirs, which may be null.
+export function keptExpiry(theirs) {
+  const effect = theirs?.expires ? 'keeps their expiry time' : 'does not expire'
+  return el('p', { class: 'advice' }, `Unless you type a TTL, your value ${effect}.`)
+}
+
 function conflictCause(key, theirs, seen) {
   if (seen === undefined && theirs) return [keyName(key), ' already exists']
   if (!theirs && hasExpired(seen)) return [keyName(key), ' has expired since you read it']
