@@ -92,21 +92,20 @@ export class Editor {
     this.#area.setSelectionRange(position(start), position(end))
   }
 
-  // expiryOver returns the argument for api.put. Unless a TTL was typed, the value keeps the expiry time of the one that
-  // it replaces. replaced is null or undefined if there is none.
-  expiryOver(replaced) {
+  // expiry is the argument for api.put. A TTL that was not typed keeps its expiry time, even if that has passed.
+  get expiry() {
     const ttl = this.#ttl.value.trim()
-    // After a put with a TTL, the expiry time is unknown if it could not be read back.
-    const isStillTyped = ttl && !this.#saved.expires
-    if (!this.hasTypedTTL && !isStillTyped) return { expires: replaced?.expires }
-    return /^(none|never)?$/i.test(ttl) ? {} : { ttl: fromSpan(ttl) }
+    if (/^(none|never)?$/i.test(ttl)) return {}
+    const { expires } = this.#saved
+    return expires && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl: fromSpan(ttl) }
   }
 
-  // showKeptExpiry shows the expiry time of the saved value, unless a TTL has been typed since.
-  showKeptExpiry() {
-    if (this.hasTypedTTL) return
-    this.#setExpiry(this.#saved.expires)
-    this.#saved.ttl = this.#ttl.value
+  // adoptExpiry replaces the expiry time, unless the user has typed a TTL. It reports whether it has.
+  adoptExpiry(expires) {
+    if (this.#hasTypedTTL(this.#saved)) return false
+    this.#setExpiry(expires)
+    this.#saved = { ...this.#saved, ttl: this.#ttl.value, expires }
+    return true
   }
 
   // setExpiry shows the time that is left until expires, or no TTL.
@@ -114,12 +113,7 @@ export class Editor {
     this.#ttl.value = expires ? duration(expires - Date.now()) : ''
   }
 
-  // hasTypedTTL reports whether the user has typed a TTL since the value was read or written.
-  get hasTypedTTL() {
-    return this.#hasTypedTTLSince(this.#saved)
-  }
-
-  #hasTypedTTLSince(since) {
+  #hasTypedTTL(since) {
     return this.#ttlEdits !== since.ttlEdits && Boolean(this.#ttl.value || since.ttl)
   }
 
@@ -127,7 +121,7 @@ export class Editor {
   // that was typed.
   setKeyIsOther(isOther) {
     this.#keyIsOther = isOther
-    if (!this.hasTypedTTL) this.#ttl.value = isOther ? '' : this.#saved.ttl
+    if (!this.#hasTypedTTL(this.#saved)) this.#ttl.value = isOther ? '' : this.#saved.ttl
     this.#draw()
   }
 
@@ -136,7 +130,7 @@ export class Editor {
   }
 
   changedSince(snapshot) {
-    return this.#hasOtherValue(snapshot) || this.#hasTypedTTLSince(snapshot)
+    return this.#hasOtherValue(snapshot) || this.#hasTypedTTL(snapshot)
   }
 
   #hasOtherValue({ text, bytes, newline }) {

@@ -212,7 +212,7 @@ export function conflict(key, mine, theirs, acts, seen) {
 // keptExpiry says when a value will expire that replaces theirs, which may be null.
 export function keptExpiry(theirs) {
   const effect = theirs?.expires ? 'keeps their expiry time' : 'does not expire'
-  return el('p', { class: 'advice' }, `Unless you type a TTL, your value ${effect}.`)
+  return el('p', { class: 'advice' }, `Unless you change the TTL, your value ${effect}.`)
 }
 
 function conflictCause(key, theirs, seen) {
