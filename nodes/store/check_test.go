@@ -158,7 +158,7 @@ func FuzzSegment(f *testing.F) {
 // not take its directory for an older copy.
 func TestRepair_ConfirmsWhatTheDamagedStoreReported(t *testing.T) {
 	disk, _ := segments(t)
-	if err := disk.Remove("data/00000002.jsonl"); err != nil {
+	if err := disk.Remove(filepath.Join("data", "00000002.jsonl")); err != nil {
 		t.Fatal(err)
 	}
 	o := store.Options{Owner: owner, FS: disk, Now: storetest.NewHarness(t, nil).Now}
