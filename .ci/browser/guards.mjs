@@ -169,6 +169,14 @@ export async function overwrittenTTL(screen, cluster) {
   await page.click('text=Overwrite with mine')
   await screen.shows('#outcome', 'lease is stored on')
   assert.deepEqual([String(await stored(cluster, 'lease')), await expiry(cluster, 'lease')], ['for ever', 0])
+
+  // The expiry time of another key's conflict stays with that key.
+  await fetch(`${url(cluster, 'other-lease')}?ttl=2h`, { method: 'PUT', body: 'other' })
+  await page.fill('#key', 'other-lease')
+  await page.click('#put')
+  await screen.shows('#outcome', 'other-lease already exists')
+  await page.fill('#key', 'lease')
+  assert.equal(await page.inputValue('#ttl'), '')
 }
 
 export async function fullCollection(screen, cluster) {

@@ -16,6 +16,7 @@ export class Editor {
   #keyIsOther = false
   #ttlEdits = 0 // counts inputs, because a TTL that is typed again has the same text
   #saved // {text, bytes, newline, ttlEdits, ttl, expires} when last read or written
+  #adopted // {expires} of the value that a conflict has shown
 
   constructor() {
     this.open()
@@ -96,15 +97,15 @@ export class Editor {
   get expiry() {
     const ttl = this.#ttl.value.trim()
     if (/^(none|never)?$/i.test(ttl)) return {}
-    const { expires } = this.#saved
+    const { expires } = this.#adopted ?? this.#saved
     return expires && !this.#hasTypedTTL(this.#saved) ? { expires } : { ttl: fromSpan(ttl) }
   }
 
-  // adoptExpiry replaces the expiry time, unless the user has typed a TTL. It reports whether it has.
+  // adoptExpiry replaces the expiry time for the typed key, unless the user has typed a TTL. It reports whether it has.
   adoptExpiry(expires) {
     if (this.#hasTypedTTL(this.#saved)) return false
     this.#setExpiry(expires)
-    this.#saved = { ...this.#saved, ttl: this.#ttl.value, expires }
+    this.#adopted = { expires }
     return true
   }
 
@@ -121,6 +122,7 @@ export class Editor {
   // that was typed.
   setKeyIsOther(isOther) {
     this.#keyIsOther = isOther
+    this.#adopted = undefined
     if (!this.#hasTypedTTL(this.#saved)) this.#ttl.value = isOther ? '' : this.#saved.ttl
     this.#draw()
   }
@@ -139,6 +141,7 @@ export class Editor {
 
   markSaved(snapshot, expires) {
     this.#saved = { ...snapshot, expires }
+    this.#adopted = undefined
     this.#keyIsOther = false
     this.#draw()
   }
