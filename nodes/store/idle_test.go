@@ -58,7 +58,8 @@ func TestIdle_SealsALargeActiveSegment(t *testing.T) {
 		synctest.Wait()
 		names, _ := disk.Names("data")
 		for _, name := range names {
-			if b := disk.Content("data/" + name); len(b) > len(value) && !bytes.Contains(b[len(b)-256:], []byte(`"seal`)) {
+			b := disk.Content(filepath.Join("data", name))
+			if len(b) > len(value) && !bytes.Contains(b[len(b)-256:], []byte(`"seal`)) {
 				t.Errorf("%s has %d bytes and is not sealed, so it is never merged", name, len(b))
 			}
 		}

@@ -246,7 +246,7 @@ func tourThreeMachines(t *testing.T, machines map[string]machine, steps []tourSt
 		case strings.HasPrefix(command, "redis-cli"):
 			previous = run(strings.Replace(command, "redis-cli", "redis-cli --no-raw", 1)).wait(true)
 		case strings.HasPrefix(command, "dht delete"):
-			// The states of the first two seconds after the change to three copies still need pi; see known-gaps.md.
+			// The states of the first two seconds after the change to three copies still need pi; see reference/history.md.
 			needs.Until(t, "history has passed the move", func() bool {
 				p := run("dht dump --at now")
 				<-p.exited
