@@ -3,6 +3,7 @@ package store_test
 import (
 	"bytes"
 	"fmt"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
