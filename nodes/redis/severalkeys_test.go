@@ -243,7 +243,9 @@ func (s *faultyStore) Apply(changes []events.Change, done func(error)) {
 	for i, c := range changes {
 		changes[i].Decide = func(current events.Record) (events.Record, bool) {
 			next, write := c.Decide(current)
-			if write && !next.Deleted && s.full.Load() {
+			// Like a journal, it still releases locks, which may happen after the transaction's reply.
+			needsSpace := write && !next.Deleted && !current.IsIntent()
+			if needsSpace && s.full.Load() {
 				refusal = events.ErrReadOnly
 			}
 			return next, write && refusal == nil
