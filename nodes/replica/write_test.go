@@ -55,6 +55,20 @@ func TestWrite_DeleteReportsVersion(t *testing.T) {
 	}
 }
 
+// With every-match, repair may be sending a value that the other owner is deleting at the same time.
+func TestWrite_DeleteOfAbsentKey(t *testing.T) {
+	for copies, wantsTombstone := range map[events.Copies]bool{1: false, events.EveryMatch: true} {
+		b := newFixture(t, "linux", cluster(1, copies))
+
+		a := b.one(events.OpDelete, key("l1"))
+
+		record, err := b.store.Get([]byte("l1"))
+		if err != nil || a.Status != events.StatusAbsent || record.Deleted != wantsTombstone {
+			t.Errorf("copies %s: answered %s, and stored %+v, %v", copies, a.Status, record, err)
+		}
+	}
+}
+
 // Without the watermark, the value would return after a restart with a slow clock.
 func TestWrite_SavesExpiryBeforeRevealingIt(t *testing.T) {
 	for _, tt := range []struct {
