@@ -78,7 +78,10 @@ func New(readings []history.ClockReading, now int64) Timeline {
 	// If the expiry clock was ahead at the first reading, it is unknown since when. So the correction is anywhere
 	// between that of the first span, which is then negative, and none (high is 0). If the clock was not ahead, both
 	// bounds are 0, and the older times stay as they are.
-	before := span{to: readings[0].Time - readings[0].Skipped, low: min(0, spans[0].low)}
+	//
+	// The span has no length, because none was measured. It would otherwise leave no doubt about when the next began.
+	end := readings[0].Time - readings[0].Skipped
+	before := span{from: end, to: end, low: min(0, spans[0].low)}
 	return Timeline{ordered(slices.Insert(spans, 0, before))}
 }
 

@@ -23,6 +23,9 @@ func TestSimulation_PastHardSeeds(t *testing.T) {
 			t.Errorf("seed %d: %s", seed, fault)
 		}
 	}
+	if fault := faultOf(sim.RunPastTrueTime(1041416, nil), nil); fault != "" {
+		t.Errorf("true time, seed 1041416: %s", fault)
+	}
 }
 
 func TestSimulation_PastThinned(t *testing.T) { simulatePast(t, sim.RunPastThinned) }
