@@ -67,6 +67,12 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 			continue
 		}
 
+		// The TTL may have elapsed while the request waited. Its value must still be written, and then expire, because
+		// watchers would take a tombstone for a delete.
+		if q.Request.TTL > 0 {
+			q.Request.Expires = max(q.Request.Expires, e.now.UnixMilli()+1)
+		}
+
 		next, a, err := replica.Evaluate(q.op, &q.Request, result.record, b.Earlier(len(requests)-i), e.now)
 		if err != nil {
 			bytes := a.Bytes // a read whose value exceeds its limit reports the size

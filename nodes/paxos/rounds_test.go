@@ -312,6 +312,37 @@ func TestProposer_RestoresAnExpiredValue(t *testing.T) {
 	})
 }
 
+// A write may wait for longer than its TTL. Watchers still get the value and its expiry, and no delete. An expiry time
+// in the past does delete the key.
+func TestProposer_WriteOutlastsItsTTL(t *testing.T) {
+	set := events.Request{Update: events.UpdateSet, Value: []byte("b"), TTL: 5}
+	for name, tt := range map[string]struct {
+		updates []events.Request
+		deletes bool
+	}{
+		"a set":              {updates: []events.Request{set}},
+		"a touch":            {updates: []events.Request{{Update: events.UpdateTouch, TTL: 5}}},
+		"a set, then a read": {updates: []events.Request{set, {Update: events.UpdateRead}}},
+		"a time in the past": {updates: []events.Request{{Update: events.UpdateTouch, Expires: 2}}, deletes: true},
+	} {
+		scenario(t, name, three, func(t *testing.T, n *network) {
+			n.plant(value("a"), "linux", "mac", "android")
+			n.slowDown("mac", "android")
+			n.start("linux", events.OpGet, events.Request{}) // the updates wait for it together
+			for _, q := range tt.updates {
+				n.start("linux", events.OpUpdate, q)
+			}
+			n.wait(200 * time.Millisecond)
+
+			accepts := n.messages(events.OpAccept)
+			if len(accepts) == 0 || accepts[0].Deleted != tt.deletes {
+				t.Errorf("got the accepts %+v, want Deleted to be %v in the first", accepts, tt.deletes)
+			}
+			n.wantValue("mac", "")
+		})
+	}
+}
+
 // The owners tell watchers of a record according to its cause, unless the accept is raw.
 func TestProposer_WatchersSeeEveryChange(t *testing.T) {
 	set := events.Request{Update: events.UpdateSet, Value: []byte("b")}
