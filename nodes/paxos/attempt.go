@@ -104,12 +104,14 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 		}
 	}
 
-	// A value that is absent or has expired is stored as a tombstone, because an answer may report it absent. One that
-	// has expired under an intent is not: no request has read it, and watchers would take a tombstone for a delete. The
-	// owners announce its expiry.
+	// A value that is absent or has expired is stored as a tombstone, because an answer may report it absent. That is
+	// not done if no request has read it, because watchers would take the tombstone for a delete. The owners announce
+	// its expiry. Such a value has expired under an intent, or on its way from a transaction, which sends no TTL.
 	result.replacesIntent = changes && base.IsIntent()
 	expiredUnderIntent := result.replacesIntent && result.record.HasEnded(e.now)
-	if !result.record.Live(e.now) && !expiredUnderIntent {
+	isFromLastRequest := changes && result.record.Version == b.Earlier(1)
+	expiredOnItsWay := isFromLastRequest && replica.HasJustExpired(&result.record, e.now)
+	if !result.record.Live(e.now) && !expiredUnderIntent && !expiredOnItsWay {
 		result.record = events.Record{Version: result.record.Version, Deleted: true}
 	}
 	if !base.Live(e.now) {

@@ -312,24 +312,35 @@ func TestProposer_RestoresAnExpiredValue(t *testing.T) {
 	})
 }
 
-// A write may wait for longer than its TTL. Watchers still get the value and its expiry, and no delete. An expiry time
-// in the past does delete the key.
+// A write may wait for longer than its TTL. Watchers still get the value and its expiry, and no delete.
 func TestProposer_WriteOutlastsItsTTL(t *testing.T) {
 	set := events.Request{Update: events.UpdateSet, Value: []byte("b"), TTL: 5}
+	touch := events.Request{Update: events.UpdateTouch, TTL: 5}
+	read := events.Request{Update: events.UpdateRead}
+	setUntil := func(expires int64) events.Request { // counted from the start of the scenario
+		return events.Request{Update: events.UpdateSet, Value: []byte("b"), Expires: expires}
+	}
+
 	for name, tt := range map[string]struct {
 		updates []events.Request
 		deletes bool
 	}{
-		"a set":              {updates: []events.Request{set}},
-		"a touch":            {updates: []events.Request{{Update: events.UpdateTouch, TTL: 5}}},
-		"a set, then a read": {updates: []events.Request{set, {Update: events.UpdateRead}}},
-		"a time in the past": {updates: []events.Request{{Update: events.UpdateTouch, Expires: 2}}, deletes: true},
+		"a set":                {updates: []events.Request{set}},
+		"a touch":              {updates: []events.Request{touch}},
+		"a set, then a read":   {updates: []events.Request{set, read}},
+		"a transaction's set":  {updates: []events.Request{setUntil(5)}},
+		"a read, then that":    {updates: []events.Request{read, setUntil(5)}},
+		"reported absent":      {updates: []events.Request{setUntil(5), read}, deletes: true},
+		"too late to announce": {updates: []events.Request{setUntil(-1500)}, deletes: true},
 	} {
 		scenario(t, name, three, func(t *testing.T, n *network) {
 			n.plant(value("a"), "linux", "mac", "android")
 			n.slowDown("mac", "android")
 			n.start("linux", events.OpGet, events.Request{}) // the updates wait for it together
 			for _, q := range tt.updates {
+				if q.Expires != 0 {
+					q.Expires += n.Now().UnixMilli()
+				}
 				n.start("linux", events.OpUpdate, q)
 			}
 			n.wait(200 * time.Millisecond)
