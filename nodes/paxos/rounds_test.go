@@ -354,6 +354,16 @@ func TestProposer_WriteOutlastsItsTTL(t *testing.T) {
 	}
 }
 
+func TestProposer_KeepsATTLThatHasNotElapsed(t *testing.T) {
+	scenario(t, "a minute", three, func(t *testing.T, n *network) {
+		n.write("linux", events.OpPut, events.Request{Value: []byte("a"), TTL: 60_000})
+		n.wait(59 * time.Second)
+		n.wantValue("mac", "a")
+		n.wait(2 * time.Second)
+		n.wantValue("mac", "")
+	})
+}
+
 // The owners tell watchers of a record according to its cause, unless the accept is raw.
 func TestProposer_WatchersSeeEveryChange(t *testing.T) {
 	set := events.Request{Update: events.UpdateSet, Value: []byte("b")}
