@@ -104,9 +104,10 @@ func (e *evaluator) evaluate(result *attempt, requests []*Request, b events.Vers
 		}
 	}
 
-	// A value that is absent or has expired is stored as a tombstone, because an answer may report it absent. That is
-	// not done if no request has read it, because watchers would take the tombstone for a delete. The owners announce
-	// its expiry. Such a value has expired under an intent, or on its way from a transaction, which sends no TTL.
+	// A value that is absent or has expired is stored as a tombstone, because an answer may report it absent. Two kinds
+	// are stored as they are, because no request has read them, and watchers would take a tombstone for a delete. The
+	// owners announce their expiry. One has expired under an intent. The other was written by the last request, and has
+	// only just expired. That happens to transactions, which send an expiry time and no TTL.
 	result.replacesIntent = changes && base.IsIntent()
 	expiredUnderIntent := result.replacesIntent && result.record.HasEnded(e.now)
 	isFromLastRequest := changes && result.record.Version == b.Earlier(1)
