@@ -60,7 +60,9 @@ func TestScatter_NodeGoesDownHalfWay(t *testing.T) {
 	}
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
-	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second })
+	// Scatter may wait one timeout for the dead node. The default is short, and unlike a fixed one it allows for a slow
+	// machine.
+	cl := c.client(func(o *client.Options) { o.Timeout = 0 })
 	c.awaitReady(cl)
 	put := 0
 	s, err := cl.Scatter(t.Context(), 100, func() {

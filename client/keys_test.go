@@ -38,7 +38,7 @@ func TestClient_List(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, example(1, 3))
 	writer := c.client()
-	cl := c.client(func(o *client.Options) { o.Timeout = 2 * time.Second }) // its listings wait for nodes that are down
+	cl := c.client(func(o *client.Options) { o.Timeout = 0 }) // the default: its listings wait for nodes that are down
 	c.awaitReady(writer)
 	c.awaitReady(cl)
 	var want []string
