@@ -15,7 +15,7 @@ import (
 )
 
 // These tests plan for the one key k, without a cluster. The expiry clock is at 1,000 ms.
-const expiredAt, expiresLater = 500, 2000
+const restoredAt, expiredAt, expiresLater = 200, 500, 2000
 
 var k = []byte("k")
 
@@ -39,7 +39,7 @@ func pastValue(expires int64) *client.Item {
 
 func (s situation) plan(t *testing.T) *Plan {
 	t.Helper()
-	p := &Plan{options: s.options, guard: s.guard, expiryNow: time.UnixMilli(1000)}
+	p := &Plan{options: s.options, guard: s.guard, to: time.UnixMilli(restoredAt), expiryNow: time.UnixMilli(1000)}
 	p.present = &present{values: map[string]state{}, isUnavailable: func([]byte) bool { return s.unavailable }}
 	if !s.current.version.IsZero() {
 		p.present.values["k"] = s.current
@@ -142,6 +142,47 @@ func TestPlan_UndoRevertsOnlyItsOwnWrites(t *testing.T) {
 	// An absent key looks like one that the restore has deleted.
 	if got := actionsOf(situation{guard: restoredToGap, past: pastValue(0)}.plan(t)); got != nil {
 		t.Errorf("an absent key whose restored state is unknown: got the steps %q", got)
+	}
+}
+
+func TestPlan_UndoRevertsItsOwnExpiredWrites(t *testing.T) {
+	version := events.Version{1}
+	wroteLast := func(w ownWrite) guard { return guard{writes: new(client.Writes), own: map[string]ownWrite{"k": w}} }
+	restoredTo := func(s state) guard { return guard{restored: map[string]state{"k": s}} }
+
+	for name, tt := range map[string]struct {
+		author  events.Author
+		guard   guard
+		current state
+		reverts bool
+	}{
+		"the author's value has expired": {
+			author:  "load:1",
+			guard:   wroteLast(ownWrite{version: version, expires: expiredAt}),
+			reverts: true,
+		},
+		"it is gone before its expiry": {
+			author: "load:1",
+			guard:  wroteLast(ownWrite{version: version, expires: expiresLater}),
+		},
+		"it is gone without a TTL": {author: "load:1", guard: wroteLast(ownWrite{version: version})},
+		"it was overwritten": {
+			author: "load:1",
+			guard:  wroteLast(ownWrite{version: version, expires: expiredAt, overwritten: true}),
+		},
+		"the key has another value": {
+			author:  "load:1",
+			guard:   wroteLast(ownWrite{version: events.Version{9}, expires: expiredAt}),
+			current: stateOf("theirs", 0),
+		},
+		"the restored value has expired": {guard: restoredTo(stateOf("new", expiredAt)), reverts: true},
+		"it expired before the restore":  {guard: restoredTo(stateOf("new", restoredAt))},
+	} {
+		tt.guard.only = []Action{Change}
+		s := situation{options: Options{Author: tt.author}, guard: tt.guard, past: pastValue(0), current: tt.current}
+		if got := actionsOf(s.plan(t)); (got != nil) != tt.reverts {
+			t.Errorf("%s: got the steps %q", name, got)
+		}
 	}
 }
 

@@ -28,6 +28,7 @@ type keyWrites struct {
 	before    events.Record // the newest record before the time
 	value     events.Record // the newest value after it
 	tombstone events.Record // the newest tombstone after it
+	deletedBy int64         // on the expiry clock, the time by which the first such tombstone was stored
 
 	authored events.Version // of the newest record with an author; a copy has none
 	undone   bool           // that author is an undo
@@ -78,7 +79,7 @@ func (w *Writes) add(_ string, page *history.Page) error {
 
 		key := w.keys[string(line.Key)]
 		if key == nil {
-			key = new(keyWrites)
+			key = &keyWrites{deletedBy: math.MaxInt64}
 			w.keys[string(line.Key)] = key
 		}
 		if line.Author != "" && line.Version.Compare(key.authored) > 0 {
@@ -91,6 +92,7 @@ func (w *Writes) add(_ string, page *history.Page) error {
 			newest = &key.before
 		} else if isTombstone(&line.Record) {
 			newest = &key.tombstone
+			key.deletedBy = min(key.deletedBy, line.Latest+line.Offset)
 		}
 		if line.Version.Compare(newest.Version) > 0 {
 			*newest = line.Record
@@ -102,7 +104,8 @@ func (w *Writes) add(_ string, page *history.Page) error {
 }
 
 // Has reports whether a key may have been written or deleted after the time, even if it has the same value again.
-// Copying a record to another node is not a write. Has fails if too few of the key's owners have answered.
+// Neither an expiry nor copying a record to another node is a write. Has fails if too few of the key's owners have
+// answered.
 func (w *Writes) Has(name []byte) (bool, error) {
 	if w.mayMiss(name, w.missing, &w.thinned) {
 		cause := w.thinned.explain(Selection{Keys: [][]byte{name}}, w.missing)
@@ -113,10 +116,16 @@ func (w *Writes) Has(name []byte) (bool, error) {
 		return false, nil
 	}
 
+	// At several copies, the read of an expired value stores a tombstone. Unlike most deletes, it has no author.
+	expiredBy := key.deletedBy
+	if key.authored.Compare(key.before.Version) > 0 {
+		expiredBy = w.expiry
+	}
+
 	// A newer record is a write, with two exceptions: a copy of the earlier record, and a tombstone for a value that
-	// had already expired by w.since.
+	// had already expired.
 	isWrite := func(r *events.Record) bool {
-		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, w.expiry)
+		return r.Version.Compare(key.before.Version) > 0 && !repeats(&key.before, r, expiredBy)
 	}
 	return isWrite(&key.value) || isWrite(&key.tombstone), nil
 }

@@ -11,6 +11,10 @@ import (
 func TestWritesSince(t *testing.T) {
 	old := put("k", "old", 1, -9000)
 	expired := with(old, func(l *history.Line) { l.Expires = at - 1 })
+	expiring := with(old, func(l *history.Line) { l.Expires = at + 6000 })
+	early, late := put("k", "", 2, 3000), put("k", "", 3, 9000)
+	authored := with(late, func(l *history.Line) { l.Author = "del:1" })
+	clockBehind := with(late, func(l *history.Line) { l.Offset = -6000 })
 
 	for name, tc := range map[string]struct {
 		lines []history.Line
@@ -22,6 +26,12 @@ func TestWritesSince(t *testing.T) {
 		"deleted since":  {[]history.Line{old, put("k", "", 2, 3000)}, true},
 		"deleted before": {[]history.Line{old, put("k", "", 2, -3000)}, false},
 		"expired before": {[]history.Line{expired, put("k", "", 2, 3000)}, false},
+
+		"expired since":                      {[]history.Line{expiring, late}, false},
+		"deleted before its expiry":          {[]history.Line{expiring, early}, true},
+		"deleted, and stored again later":    {[]history.Line{expiring, early, late}, true},
+		"deleted by an author":               {[]history.Line{expiring, authored}, true},
+		"deleted early, on the expiry clock": {[]history.Line{expiring, clockBehind}, true},
 	} {
 		writes, err := journals{"a": tc.lines}.cluster(1).WritesSince(at, replay.Selection{})
 		if err != nil {
