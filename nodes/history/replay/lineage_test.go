@@ -52,6 +52,46 @@ func reinstates(t *testing.T, before, after replay.Cluster, author events.Author
 	return reinstated
 }
 
+func TestUndo_ReportsTheExpiryOfTheAuthorsValue(t *testing.T) {
+	first, second := command("dht load", 0), command("dht put", 0)
+	own := withTTL(put("k", "own", 2, 500), 60_000)
+	undone := slices.Concat(
+		by(first, own),
+		by(second, put("k", "other", 3, 10_000)),
+		by(undoOf(second, 0), withTTL(put("k", "own", 4, 20_000), 60_000)),
+	)
+
+	for name, tc := range map[string]struct {
+		writes []history.Line
+		want   []int64
+	}{
+		"a value with a TTL":    {by(first, own), []int64{own.Expires}},
+		"a reinstated value":    {undone, []int64{own.Expires}},
+		"a value without a TTL": {by(first, put("k", "own", 2, 500)), nil},
+		"a moved tombstone":     {by(first, with(own, func(l *history.Line) { l.Expires = 1 })), nil},
+	} {
+		c := journals{"a": slices.Insert(tc.writes, 0, put("k", "old", 1, -60_000))}.cluster(1)
+		later, err := c.WritesSince(at+1000, replay.Selection{})
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		var got []int64
+		undo := &replay.Undo{Author: first, Until: time.UnixMilli(at + 1000), Later: later}
+		undo.Found = func([]byte, events.Version, bool) {}
+		undo.Reinstated = func([]byte, events.Version) {}
+		for range c.StateAt(at, replay.Selection{Undo: undo}) { // Expires is optional
+		}
+
+		undo.Expires = func(_ []byte, expires int64) { got = append(got, expires) }
+		for range c.StateAt(at, replay.Selection{Undo: undo}) {
+		}
+		if !slices.Equal(got, tc.want) {
+			t.Errorf("%s: got the expiry times %v, want %v", name, got, tc.want)
+		}
+	}
+}
+
 func TestUndo_LooksPastUndoneWrites(t *testing.T) {
 	first, second, third := command("dht load", 0), command("dht put", 0), command("dht edit", 0)
 	ofSecond := undoOf(second, 0)
