@@ -92,7 +92,7 @@ func (w *Writes) add(_ string, page *history.Page) error {
 			newest = &key.before
 		} else if isTombstone(&line.Record) {
 			newest = &key.tombstone
-			key.deletedBy = min(key.deletedBy, line.Latest+line.Offset)
+			key.deletedBy = min(key.deletedBy, storedBy(line.Interval))
 		}
 		if line.Version.Compare(newest.Version) > 0 {
 			*newest = line.Record
@@ -101,6 +101,12 @@ func (w *Writes) add(_ string, page *history.Page) error {
 		}
 	}
 	return nil
+}
+
+// storedBy estimates when a change was stored at the latest, on the expiry clock. A crash leaves the last changes
+// without their authors, and extends their interval to the restart. A delete among them must not pass for an expiry.
+func storedBy(in history.Interval) int64 {
+	return min(in.Latest, in.Earliest+precision) + in.Offset
 }
 
 // Has reports whether a key may have been written or deleted after the time, even if it has the same value again.

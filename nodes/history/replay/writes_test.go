@@ -14,6 +14,7 @@ func TestWritesSince(t *testing.T) {
 	expiring := with(old, func(l *history.Line) { l.Expires = at + 6000 })
 	early, late := put("k", "", 2, 3000), put("k", "", 3, 9000)
 	authored := with(late, func(l *history.Line) { l.Author = "del:1" })
+	beforeCrash := with(early, func(l *history.Line) { l.Latest = at + 60_000 })
 	clockBehind := with(late, func(l *history.Line) { l.Offset = -6000 })
 
 	for name, tc := range map[string]struct {
@@ -30,6 +31,7 @@ func TestWritesSince(t *testing.T) {
 		"expired since":                      {[]history.Line{expiring, late}, false},
 		"deleted before its expiry":          {[]history.Line{expiring, early}, true},
 		"deleted, and stored again later":    {[]history.Line{expiring, early, late}, true},
+		"deleted just before a crash":        {[]history.Line{expiring, beforeCrash}, true},
 		"deleted by an author":               {[]history.Line{expiring, authored}, true},
 		"deleted early, on the expiry clock": {[]history.Line{expiring, clockBehind}, true},
 	} {
