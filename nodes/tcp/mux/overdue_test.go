@@ -115,3 +115,48 @@ func TestConn_LongRequestToSilentNode(t *testing.T) {
 		}
 	}
 }
+
+// A node pauses for longer than the deadline of a read, but not for the timeout of a write.
+func TestConn_MissedDeadlineSparesOtherRequests(t *testing.T) {
+	for _, patient := range []bool{false, true} {
+		connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+			begun := time.Now()
+			number, write := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout, Patient: patient})
+			_, read := send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout / 4)})
+
+			wantOverdue(t, read, begun, timeout/4, timeout/4)
+			if c.Failed() {
+				t.Fatal("the connection has ended")
+			}
+
+			n.reply(t, number, "stored")
+			if got := <-write; got.err != nil {
+				t.Errorf("the write has failed: %v", got.err)
+			}
+		})
+	}
+}
+
+func TestConn_TimeoutEndsADeadConnectionAfterAMissedDeadline(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		begun := time.Now()
+		_, write := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout})
+		send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout / 4)})
+
+		wantOverdue(t, write, begun, timeout, timeout)
+		if !c.Failed() {
+			t.Error("the connection is still open")
+		}
+	})
+}
+
+// A later deadline may be hours away, so it must not keep a dead connection open.
+func TestConn_MissedDeadlineEndsAConnectionWithoutTimeouts(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		begun := time.Now()
+		_, write := send(t, c, mux.Request{Op: events.OpPut, Until: begun.Add(time.Hour)})
+		send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout)})
+
+		wantOverdue(t, write, begun, timeout, timeout)
+	})
+}
