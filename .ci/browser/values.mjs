@@ -56,9 +56,12 @@ export async function search(screen, cluster) {
   await screen.shows('#keys-sum', 'found 100 keys so far')
   await page.click('#browse-matches .more button')
   await screen.shows('#keys-sum', 'found 200 keys so far')
-  await page.route(/contains=/, route => route.fulfill({ status: 503, json: { code: 'busy', error: 'busy' } }), { times: 1 })
+  // The page may repeat a search at any time, so it is not enough to fail the next request.
+  const searches = /contains=eedle/
+  await page.route(searches, route => route.fulfill({ status: 503, json: { code: 'busy', error: 'busy' } }))
   await page.fill('#browse-prefix', 'eedle')
   await screen.shows('#keys-sum', 'the search did not finish')
+  await page.unroute(searches)
   await page.fill('#browse-prefix', '')
   await screen.shows('#keys-sum', /^100,0\d\d keys in all$/)
 }
