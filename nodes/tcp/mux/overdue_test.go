@@ -116,10 +116,13 @@ func TestConn_LongRequestToSilentNode(t *testing.T) {
 	}
 }
 
+func always() bool { return true }
+
 // A node pauses for longer than the deadline of a read, but not for the timeout of a write.
 func TestConn_MissedDeadlineSparesOtherRequests(t *testing.T) {
 	for _, patient := range []bool{false, true} {
 		connected(t, func(t *testing.T, c *mux.Conn, n *node) {
+			c.SoleOwner = always
 			begun := time.Now()
 			number, write := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout, Patient: patient})
 			_, read := send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout / 4)})
@@ -139,6 +142,7 @@ func TestConn_MissedDeadlineSparesOtherRequests(t *testing.T) {
 
 func TestConn_TimeoutEndsADeadConnectionAfterAMissedDeadline(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		c.SoleOwner = always
 		begun := time.Now()
 		_, write := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout})
 		send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout / 4)})
@@ -153,10 +157,22 @@ func TestConn_TimeoutEndsADeadConnectionAfterAMissedDeadline(t *testing.T) {
 // A later deadline may be hours away, so it must not keep a dead connection open.
 func TestConn_MissedDeadlineEndsAConnectionWithoutTimeouts(t *testing.T) {
 	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		c.SoleOwner = always
 		begun := time.Now()
 		_, write := send(t, c, mux.Request{Op: events.OpPut, Until: begun.Add(time.Hour)})
 		send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout)})
 
 		wantOverdue(t, write, begun, timeout, timeout)
+	})
+}
+
+func TestConn_MissedDeadlineEndsAConnectionToOneOfSeveralOwners(t *testing.T) {
+	connected(t, func(t *testing.T, c *mux.Conn, _ *node) {
+		c.SoleOwner = func() bool { return false }
+		begun := time.Now()
+		_, write := send(t, c, mux.Request{Op: events.OpPut, Timeout: timeout})
+		send(t, c, mux.Request{Op: events.OpGet, Until: begun.Add(timeout / 4)})
+
+		wantOverdue(t, write, begun, timeout/4, timeout/4)
 	})
 }
