@@ -77,7 +77,7 @@ func TestUndoOptions_RestoredValueHasExpired(t *testing.T) {
 	p := f.prepare(to, restore.Options{Expiring: true})
 	r, err := p.Apply(f.Context(), nil)
 	f.check(nil, err)
-	if r.Restored == 0 {
+	if p.Expired > 0 {
 		t.Skip("the machine is so slow that the value has expired before the restore")
 	}
 	f.awaitExpiry("k")

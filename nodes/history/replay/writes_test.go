@@ -13,6 +13,7 @@ func TestWritesSince(t *testing.T) {
 	expired := with(old, func(l *history.Line) { l.Expires = at - 1 })
 	expiring := with(old, func(l *history.Line) { l.Expires = at + 6000 })
 	early, late := put("k", "", 2, 3000), put("k", "", 3, 9000)
+	lastSecond := put("k", "", 2, 5500)
 	authored := with(late, func(l *history.Line) { l.Author = "del:1" })
 	beforeCrash := with(early, func(l *history.Line) { l.Latest = at + 60_000 })
 	clockBehind := with(late, func(l *history.Line) { l.Offset = -6000 })
@@ -30,6 +31,7 @@ func TestWritesSince(t *testing.T) {
 
 		"expired since":                      {[]history.Line{expiring, late}, false},
 		"deleted before its expiry":          {[]history.Line{expiring, early}, true},
+		"deleted just before its expiry":     {[]history.Line{expiring, lastSecond}, true},
 		"deleted, and stored again later":    {[]history.Line{expiring, early, late}, true},
 		"deleted just before a crash":        {[]history.Line{expiring, beforeCrash}, true},
 		"deleted by an author":               {[]history.Line{expiring, authored}, true},

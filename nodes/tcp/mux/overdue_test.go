@@ -129,7 +129,7 @@ func TestConn_MissedDeadlineSparesOtherRequests(t *testing.T) {
 
 			wantOverdue(t, read, begun, timeout/4, timeout/4)
 			if c.Failed() {
-				t.Fatal("the connection has ended")
+				t.Fatal("the connection is closed")
 			}
 
 			n.reply(t, number, "stored")
